@@ -111,9 +111,8 @@ impl Detector {
         let probe = self.probes.get_mut(&target)?;
         let (tcp, is_restarting) = (tcp_result(&outcome), probe.standing == Standing::Restarting);
         (probe.machine.tcp, probe.machine.last_tcp) = (tcp, tcp);
-        let probe = self.probes.get(&target)?;
-        if tcp == Tcp::Timeout && members.is_remote(target) && self.needs_far_probers(core, members, probe) {
-            self.paths.check_all(core, members, now, target);
+        if tcp == Tcp::Timeout {
+            self.check_links(core, members, now, target);
         }
         if let Ok(answer) = outcome {
             if !is_restarting {

@@ -164,11 +164,10 @@ pub(super) fn decide(facts: &Facts, config: &Config) -> Step {
     if !facts.is_reliable {
         return Step::Defer;
     }
+    let quiet = quiet_time(facts, config);
     match facts.phase {
         Phase::Deferred => Step::StartOver,
-        Phase::Pinging | Phase::Round(_) if !quiet_time(facts, config).is_zero() => {
-            Step::StayQuiet(quiet_time(facts, config))
-        }
+        Phase::Pinging | Phase::Round(_) if !quiet.is_zero() => Step::StayQuiet(quiet),
         // Most overdue answers are lost packets, and a further ping is cheaper than a round.
         Phase::Pinging if facts.machine.icmp_refused => Step::BeginRound,
         Phase::Pinging => after(facts.age, facts.times.first_ack, Step::BeginRound),

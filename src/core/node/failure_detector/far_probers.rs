@@ -76,9 +76,17 @@ impl Detector {
             && !core.config.has(Mutant::NoDetours)
     }
 
+    /// If a broken link may hide a target in another region, checks the direct paths to all far members.
+    pub(super) fn check_links(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
+        let is_hidden = |probe| self.needs_far_probers(core, members, probe);
+        if members.is_remote(target) && self.probes.get(&target).is_some_and(is_hidden) {
+            self.paths.check_all(core, members, now, target);
+        }
+    }
+
     /// Sends the request again to the far probers that may still reach the target.
     pub(super) fn ask_far_probers(&self, core: &mut Context, members: &MemberList, now: Now, probe: &Probe) {
-        let is_in_round = |id| probe.probers().iter().any(|prober| prober.id == id);
+        let is_in_round = |id| probe.round().is_some_and(|round| round.request.has(id));
         let open = probe.far_probers.probers.iter().filter(|prober| is_open(prober));
         for prober in open.filter(|prober| !is_in_round(prober.id) && !self.paths.is_silent(now, prober.id)) {
             probe.far_probers.send(core, members, probe.target, prober.id, core.config.indirect_probe_timeout);
@@ -146,7 +154,7 @@ mod tests {
             ids.iter().map(|id| id.as_bytes()[0]).collect::<Vec<_>>()
         };
         assert_eq!(chosen(&[85, 90, 80, 88, 160, 170, 150], &[]), [0, 1, 4, 5], "a large near region, a small far one");
-        assert_eq!(chosen(&[85, 90, 160], &[80, 88]), [2], "only the distance without detours");
+        assert_eq!(chosen(&[85, 90, 160], &[80, 88]), [2], "only the distance without probers");
         assert_eq!(chosen(&[0, 0, 0, 240], &[]), [0, 1, 3], "members without a measurement take no place of others");
     }
 }

@@ -294,7 +294,7 @@ impl Detector {
     }
 
     /// Sets the alarm for the next ping, or after `most` if that is earlier.
-    pub(super) fn set_alarm(&self, core: &mut Context, members: &MemberList, now: Now, target: NodeId, most: Duration) {
+    fn set_alarm(&self, core: &mut Context, members: &MemberList, now: Now, target: NodeId, most: Duration) {
         let (Some(probe), config) = (self.probes.get(&target), &core.config) else { return };
         let pause = match probe.phase {
             Phase::Pinging if probe.steps + 1 < FIRST_PINGS => timeouts::first_pause(config),
@@ -317,9 +317,7 @@ impl Detector {
             && !probe.machine.icmp_refused
             && members.is_remote(target)
             && self.searched_lately(core, now).is_some();
-        if members.is_remote(target) && self.needs_far_probers(core, members, probe) {
-            self.paths.check_all(core, members, now, target);
-        }
+        self.check_links(core, members, now, target);
 
         let Some(probe) = self.probes.get_mut(&target) else { return };
         let mut request = match std::mem::replace(&mut probe.phase, Phase::Pinging) {
