@@ -3,6 +3,8 @@
 //!
 //! The protocol task keeps the directory up to date. A reader that keeps an answer notes the [stamp](Directory::stamp) of its names. The answer
 //! holds until that stamp rises.
+//!
+//! One DNS zone that follows each change would hold all endpoints a second time, also those that no client asks for.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

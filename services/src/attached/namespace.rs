@@ -4,6 +4,9 @@
 //!   a server [inside](crate::dns::inside).
 //! * **The default route** of a container in several networks. Routes lead to the tasks of all nodes, with the MTU of the tunnels.
 //! * **The hardware address** of a container that had to be connected anew.
+//!
+//! The MTU is on the default route of a container, not on its interface: a smaller interface silently drops the large packets of earlier
+//! containers.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -2,6 +2,8 @@
 //!
 //! A small child process has copies of the sockets as its standard output and standard error. It ends [`KEPT_S`] after this program. The
 //! next process of this program copies the sockets from it. That works with any service manager, and without one.
+//!
+//! systemd cannot hold these sockets instead, as the agent creates their network namespace.
 
 use std::fs;
 use std::os::fd::OwnedFd;

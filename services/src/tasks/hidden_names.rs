@@ -4,6 +4,8 @@
 //! the name `db` from the others on that node. A task must not get the [hidden names](hidden_names) of its node from the engine:
 //! * A new container gets a link for each of them that leads nowhere. The engine passes such a name on to the agent.
 //! * A container cannot get links later. When another hidden name comes, all of its queries [bypass](bypass_engine_server) the engine.
+//!
+//! A Docker network for each overlay network was rejected as the alternative.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

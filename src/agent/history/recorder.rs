@@ -1,4 +1,6 @@
 //! Writes the entries of one membership. After a gap, it compares what the files know with a snapshot. All methods block.
+//!
+//! So the history keeps no copy of the cluster in memory: it replays its files for that comparison.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,4 +1,7 @@
 //! The agent that the client asks.
+//!
+//! It answers only for execs that it has passed on, as it alone knows whether the connection was lost. So the id of an exec does not name
+//! its node: a restarted agent would then give the exit code 0 for a program that still runs.
 
 use std::collections::VecDeque;
 use std::io;
