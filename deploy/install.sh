@@ -384,7 +384,7 @@ check_snap() {
 }
 
 check_machine() {
-  [ -d /run/systemd/system ] || fail "systemd does not run this machine: see docs/container.md and docs/without-root.md"
+  [ -d /run/systemd/system ] || fail "systemd does not run this machine: see 'Running without root' and 'In a container' in docs/install.md"
   case $(uname -m) in
     x86_64 | aarch64) ;;
     *) [ -d "$folder" ] || fail "there are no programs for $(uname -m): build them with deploy/build-packages.sh" ;;

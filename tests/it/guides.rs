@@ -55,7 +55,8 @@ fn run_without_root(mut setpriv: Command, more: &str) -> (String, String) {
     fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
     // The folder of the build may be closed to other users.
     Output::of(command("install").arg("-Dt").arg(home.path().join("bin")).args([GOSSIPD, GOSSIPCTL])).ok();
-    let session = blocks("without-root.md", "console").replace("127.0.0.1", &ip);
+    let (_, section) = include_str!("../../docs/install.md").split_once("\n## Running without root\n").unwrap();
+    let session = section.split("```").nth(1).unwrap().replace("127.0.0.1", &ip);
     let mut lines: Vec<_> = session.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
     lines.insert(lines.len() - 1, more);
     let script = format!("PATH=$HOME/bin:$PATH; trap 'kill $! 2>/dev/null || true' EXIT\n{}", lines.join("\n"));
