@@ -13,6 +13,11 @@
 //! * A removal deletes the head and then the pieces. If it has deleted a piece of a later head, the document is removed all the same
 //!   ([`Documents::is_lost`]).
 //! * The text of a network whose head has lost stays in its pieces. Readers [merge](Spec::merge) it into the network that has won.
+//!
+//! # Format
+//! A head is JSON, with the `id` of its object and the place of its text: `"text":{"at":"web/WRITER/a","pieces":2,"sum":…}`. `WRITER` is
+//! the first 8 characters of a node id, and the place after it is `a`, `b` or `c`. The pieces in their order are the spec in the JSON of
+//! Docker's API, and `sum` is their FNV-1a hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
