@@ -14,7 +14,7 @@ scenarios! {
     job_whose_program_fails_at_first_completes: fails_at_first;
     job_whose_program_always_fails_stays_incomplete: always_fails;
     task_of_a_job_that_fails_for_good_holds_up_no_other: fails_once,
-        "0/1 (0/2 completed), 2 runs", "A task of a job that fails for the last time holds up no other.";
+        "0/1 (0/2 completed), 2 runs", "If a task of a job uses up `--restart-max-attempts`, the others go on.";
     options_that_jobs_do_not_have_are_refused: messages;
     jobs_of_a_stack_complete: stack;
 }

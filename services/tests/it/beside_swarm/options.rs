@@ -29,7 +29,7 @@ scenarios! {
     prune_removes_the_overlay_networks_that_no_service_uses: prune;
     task_that_no_other_node_can_take_runs_on_through_options_of_its_node: node,
         "pause: 1, drain: 1, active: 1, label: same container, role: refused",
-        "A task that no other node can take runs on";
+        "a task keeps running if no other node can take it";
 }
 
 const OPTIONS: &str = "--cap-add NET_ADMIN --cap-drop CHOWN --config source=one,target=/c1 --container-label a=b \
