@@ -5,6 +5,8 @@
 //! k94opoyzv13rlu9btjg 1 g4pr0     19 random digits, the protections, and the mark
 //! ```
 //! A service with the mark is [separated](super::document::Document::is_separated).
+//!
+//! The virtual address cannot be the only sign of that, as another manager can delete it.
 
 /// What such an id ends with. One random id in 500 million looks like it.
 const MARK: &str = "g4pr0";

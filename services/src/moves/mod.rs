@@ -7,6 +7,10 @@
 //! | [`target`] | receives them |
 //! | [`staging`] | where the target keeps data until all of it is there |
 //! | [`stream`] | an archive as frames, with its checksum |
+//!
+//! Moves prepare and stop as drains do. The target claims the slots first, so a missing image costs no downtime. The stopped tasks keep
+//! their slots, so if the move fails, their successors start on the source, even if it is drained. A running container protects each volume
+//! from a prune, as Docker spares nothing else. The hold is not in a register, where it would outlast a killed command.
 
 mod source;
 mod staging;

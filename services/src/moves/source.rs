@@ -1,4 +1,6 @@
 //! The source of a move.
+//!
+//! It seals its copy before the new copy is chosen. It may not hear of the choice, and a task that started here would lose its writes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

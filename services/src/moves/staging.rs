@@ -6,6 +6,8 @@
 //! volumes/NAME/gossipd-move/seal   the stamp of the seal. Without `tree`, it says that `_data` has all data of the sealed copy
 //! ```
 //! The engine ignores the folder, and removes it with the volume. The kernel renames a folder only onto an empty folder.
+//!
+//! No label marks an incomplete volume, as Docker cannot remove a label later. The archive is not a tar file, whose entries have paths.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;

@@ -2,6 +2,9 @@
 //!
 //! The engine's list cannot tell, as a name stays listed while its disk is not mounted. So the agent records on which disk each home is,
 //! and compares that with what the kernel says. `listing.txt` has a row for each rule.
+//!
+//! The volume has no marker file, as `initdb` refuses such a folder. It has no extended attribute either: backups fail on it, and a folder
+//! without it may be a restore or stray data.
 
 use std::ops::Not;
 
