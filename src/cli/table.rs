@@ -1,4 +1,7 @@
 //! Tables for terminals, in Docker's layout. All functions are pure.
+//!
+//! A new column of `gossipctl members` goes at the end of `WIDE_COLUMNS`, as scripts rely on the released columns. It also belongs in the
+//! help of `--wide`, the tables in the tests of `gossipctl/commands/members`, and `docs/cli.md`.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -9,6 +9,8 @@
 //! record <- reserved, traffic
 //! dns, open_files, telemetry
 //! ```
+//!
+//! To add a command or a write to the core, also draw it in `sim/src/scenario/hunt`, and judge its answer in `sim/src/world/promises`.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "ca")]

@@ -3,6 +3,8 @@
 //! Among the nodes of one [`Traffic`] class, [`Nearness`](crate::record::near::Nearness) chooses. It also puts nodes behind a broken link last.
 //!
 //! Lists of endpoints are stricter than the mesh, as their readers cannot try another node: see [`Offer`].
+//!
+//! A change of the rule goes into the table test here, and into the table in `docs/concepts.md`.
 
 use crate::record::{Availability, Status};
 

@@ -48,6 +48,11 @@
 //! * Another program may delete or replace the rules of the firewall. The agent looks every [`POLL_INTERVAL`] whether there was any change.
 //! * A process of this machine may begin to listen on a published port. The port is its own from then on. The agent looks for such processes
 //!   ([`surroundings`]).
+//!
+//! # Making a change
+//! To change the rules that lead to tasks, change `firewall` for `nft`, and `task_changes` for netlink; a test compares both in the kernel.
+//! A further program runs on a `Worker` in `upkeep` or `surroundings`, never on the thread of the rules. A new input goes into `wanted` or
+//! `containers`. If tasks of other nodes have it, also change `update` in `computed`, and the random changes of its test.
 
 mod addresses;
 mod computed;

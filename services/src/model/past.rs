@@ -1,5 +1,8 @@
 //! What has happened to the present version of a service. Records of tasks come and go with their nodes, so "no record" does not mean "it never
 //! happened". Facts are only added, so any two accounts can be merged in any order.
+//!
+//! The planner uses these facts in `runs` and `update` of `planner/plan`. A change needs a story in `simulation/once` or
+//! `simulation/updates`.
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,9 @@
 //! | only workers of that CA that know no running manager, or no node | issues its own certificate, unless a file of seeds is unreadable |
 //!
 //! The first row holds for all tokens. Managers that have started apart are the sides of a partition. It heals as soon as a seed leads to the other side.
+//!
+//! The other parts are `completion` and `meetings` here, `agent/net/seeds`, `agent/security/founder` and `standing`, and the findings in
+//! `agent/findings/autoscaling`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //!
 //! Each name has a zone of its own, from the `part` of the cluster that concerns it. That zone is built at the first query after a change of
 //! the part, at most once in [`REBUILD_INTERVAL`]. The server has no authentication: it belongs on a loopback address.
+//!
+//! To change what other programs see of services, look at `zone`, at `part` for what a name depends on, at `agent/http/discovery`, and at
+//! `gossipctl/template` with its `templates/`. `Node::offer` decides which endpoints are usable; `gossipctl/template/context` and
+//! `NetworkTable::usable` follow the same rule.
 
 mod part;
 mod udp;

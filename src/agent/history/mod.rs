@@ -7,6 +7,8 @@
 //! | `files` | the folder, and the budgets of its files |
 //! | `recorder` | writes entries, and makes up for gaps |
 //! | `reading` | selects the lines for a query |
+//!
+//! To record something new, begin in `entries`. `gossipctl/commands/history` puts entries together as rows.
 
 pub(super) mod entries;
 mod files;

@@ -2,6 +2,8 @@
 //!
 //! So it starts as a worker, with a [standby certificate](Certified::is_standby). No manager gives that certificate the rights of a manager,
 //! whatever role the node has. The unlock key is in memory only.
+//!
+//! The registers of autolock are in `settings`, and the key of the services agent is in `services/src/blobs/key`.
 
 use std::time::{Duration, SystemTime};
 

@@ -8,6 +8,8 @@
 //!
 //! The proxy forwards only the requests that the page makes ([`is_allowed`]). The daemon applies its own rules to them,
 //! as to any request of the user who runs the program.
+//!
+//! To see a change of the page, run `tests/browser/night.test.js`, which leaves screenshots.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};

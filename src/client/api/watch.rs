@@ -26,6 +26,10 @@
 //! `incarnation` is 0 and `degraded` is empty. `GET /v1/members` has them.
 //!
 //! Clients must ignore lines, topics and causes that they do not know (`other`): a newer daemon may have more.
+//!
+//! # Making a change
+//! To add a topic or a cause, also change `client/watch`, the daemon's `session/snapshot` and `agent/convert`, `gossipctl/commands/watch`,
+//! and `docs/api.md`.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -10,6 +10,10 @@
 //! Pass inputs to the driver, or to [`Driver::node_mut`] if the driver has no method for them. Then carry out all that
 //! [`Driver::poll_action`] returns, and wait for the next input or [`Driver::next_timeout`]. While [`Driver::paused_until`] has a
 //! time, leave datagrams in the socket.
+//!
+//! # Making a change
+//! To change what waits for the disk, or what a check, a lease or a boot writes, see also `node/endpoints/draft`. The simulator checks it
+//! in `sim/src/checks/answers`.
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
 mod actions;

@@ -1,4 +1,7 @@
 //! The kinds of problems that the services agent reports to its daemon. A report has no field for its kind, so its name tells the kind.
+//!
+//! To report a new problem, add a [`ReportKind`], tell it through the agent's `cluster/report`, and make its finding in the daemon's
+//! `agent/findings/programs`.
 
 /// What a problem of the services agent is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,6 +17,9 @@
 //! | [`choice`] | the node that meets all needs of a slot |
 //! | [`remarks`] | other copies, and tasks that run on the wrong copy |
 //! | [`unwritten`] | the readers of volumes that no service writes |
+//!
+//! After its row, a new rule gets an arm in `writers`, its words in `planner/advice`, and a story in `simulation/copies`. `model/volumes`
+//! has what machines tell, and `state` there what a copy counts as.
 
 mod choice;
 mod copies;

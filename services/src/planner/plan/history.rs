@@ -1,6 +1,8 @@
 //! The planner's rule 16: which ended tasks a slot keeps in the whole cluster.
 //!
 //! Each node removes only its own tasks, and only in favour of tasks that it sees on running nodes. So old news keeps more tasks, never fewer.
+//!
+//! A decision that depends on an ended task needs a `Fact` here. Otherwise the limit removes that task.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,7 @@
 //! The planner's rules 14 and 15: what only this node knows. These facts delay the actions of this node. They never choose a node, as the
 //! other planners would then disagree.
+//!
+//! A new reason needs a fact and an arm here, its value in `tasks/runner/facts`, and its words in `planner/advice`.
 
 use std::collections::BTreeMap;
 

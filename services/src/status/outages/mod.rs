@@ -9,6 +9,8 @@
 //! | [`series`] | the verdicts as metrics |
 //!
 //! Each manager judges alone, in memory, and by its own clock. It reads a service only after a change: verdicts follow from stored times.
+//!
+//! A change needs a story in `simulation/verdicts`. The daemon judges services without containers, in `agent/symptoms/services`.
 
 #[cfg(feature = "bench")]
 pub(crate) mod bench;

@@ -4,6 +4,9 @@
 //! A change of a member, a register, or a task with data or reservations plans all services, as a finer rule could miss a cause. The
 //! simulation compares the result with full passes at random moments. There is no periodic pass, as its cost at rest would grow with the
 //! cluster.
+//!
+//! A new input of the planner has to wake a resting service. `cluster/stamps` marks changes of the tables, and `Circumstances` holds the
+//! other inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
