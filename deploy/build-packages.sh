@@ -1,16 +1,33 @@
 #!/bin/sh
 # Builds what machines without a compiler need: the Debian packages, a tarball, their checksums, and install.sh.
 #
-#   build-packages.sh [DIRECTORY]                          for this machine; default: target/packages
+#   build-packages.sh [--no-simulator] [DIRECTORY]         for this machine; default: target/packages
 #   build-packages.sh --portable MAINTAINER DIRECTORY      for amd64 and arm64, with glibc 2.28; release.sh calls this
 #
-# Uses the profile `dist` (fat LTO, several minutes). Needs dpkg-dev and cargo-deb (cargo install --locked cargo-deb).
+# --no-simulator shortens the build: the tarball then lacks gossip-sim, which is in no package.
+#
+# Uses the profile `dist` (fat LTO). Needs dpkg-dev and cargo-deb (cargo install --locked cargo-deb).
 set -eu
 maintainer=''
-if [ "${1:-}" = --portable ]; then
-  maintainer=$2
-  shift 2
-fi
+simulator=gossip-sim
+case ${1:-} in
+  --portable)
+    maintainer=$2
+    shift 2
+    ;;
+  --no-simulator)
+    simulator=''
+    shift
+    ;;
+esac
+for argument; do
+  case $argument in
+    -*)
+      echo "usage: build-packages.sh [--no-simulator] [DIRECTORY], or --portable MAINTAINER DIRECTORY" >&2
+      exit 2
+      ;;
+  esac
+done
 cd -- "$(dirname -- "$0")/.."
 out=${1:-target/packages}
 target=${CARGO_TARGET_DIR:-target}
@@ -45,7 +62,7 @@ check_glibc() {
 
 cargo build --profile dist --locked --bins --package gossipd --package gossipd-services "$@"
 # Apart: the simulator's features of the core must not get into the daemon.
-cargo build --profile dist --locked --bins --package gossip-sim "$@"
+[ -z "$simulator" ] || cargo build --profile dist --locked --bins --package "$simulator" "$@"
 for program in gossipd gossipctl; do "$(built "$(uname -m)")/$program" generate "$stage/generated"; done
 gzip -9nf "$stage"/generated/man/*.1
 
@@ -57,7 +74,7 @@ for machine in $machines; do
   rm -rf "$programs/dist"
   cp -r "$stage/generated" "$programs/dist"
   mkdir -p "$stage/$name/bin" "$stage/$name/packages"
-  for program in gossipd gossipctl gossipctl-service gossip-sim; do
+  for program in gossipd gossipctl gossipctl-service $simulator; do
     [ -z "$maintainer" ] || check_glibc "$programs/$program"
     cp "$programs/$program" "$stage/$name/bin/"
   done

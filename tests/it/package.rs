@@ -273,3 +273,38 @@ fn firewall_rules_in_the_deployment_guide_are_as_tested() {
     let status = status.splitn(3, "---\n").nth(2).unwrap();
     assert!(text.contains(&format!("ufw status verbose\n{status}```")), "{status}");
 }
+
+/// Runs its arguments with stand-ins for `cargo` and `dpkg-deb`, in the folder `$0`. Prints the builds, and the programs of the tarball.
+const WITH_STAND_INS: &str = r#"
+mkdir "$0/bin"
+cat >"$0/bin/cargo" <<'end'
+#!/bin/sh -e
+[ "$1" = build ] || exec touch "$CARGO_TARGET_DIR/packages/$3.deb"
+echo "$*" >>"$CARGO_TARGET_DIR/builds"
+programs='gossipd gossipctl gossipctl-service'
+case $* in *gossip-sim*) programs=gossip-sim ;; esac
+mkdir -p "$CARGO_TARGET_DIR/dist"; cd "$CARGO_TARGET_DIR/dist"
+for name in $programs; do printf '#!/bin/sh\nmkdir -p $2/man; touch $2/man/a.1\n' >$name; chmod +x $name; done
+end
+printf '#!/bin/sh\nmkdir -p $3/usr/bin; touch $3/usr/bin/gossipd\n' >"$0/bin/dpkg-deb"
+chmod +x "$0"/bin/*
+PATH=$0/bin:$PATH CARGO_TARGET_DIR=$0 "$@" "$0/packages" >/dev/null
+cat "$0/builds"; tar -tf "$0"/packages/*.tar.gz | grep '/bin/.'
+"#;
+
+#[test]
+fn simulator_is_built_and_in_the_tarball_unless_an_option_leaves_it_out() {
+    let build = |options: &[&str]| {
+        let dir = tempfile::tempdir().unwrap();
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/build-packages.sh");
+        Output::of(command("sh").args(["-ec", WITH_STAND_INS]).arg(dir.path()).arg(script).args(options))
+    };
+
+    let all = build(&[]).ok();
+    assert!(all.contains("--package gossip-sim") && all.contains("/bin/gossip-sim"), "{all}");
+
+    let without = build(&["--no-simulator"]).ok();
+    assert!(without.contains("/bin/gossipctl-service") && !without.contains("gossip-sim"), "{without}");
+
+    build(&["--no-sim"]).fails(2, &["usage"]);
+}
