@@ -282,18 +282,6 @@ fn run_by_a_plain_name_passes_and_fits_on_a_screen_unless_it_is_verbose() {
     assert!(sim(Path::new("."), &["run", "kill", "--verbose"]).1.contains("\nfigures\n"));
 }
 
-/// The words of a text without its times, which each change of the protocol moves.
-fn without_times(text: &str) -> Vec<&str> {
-    let mut words = Vec::new();
-    for word in text.split_whitespace() {
-        if matches!(word.trim_end_matches(['.', ',']), "s" | "ms") {
-            words.pop();
-        } else {
-            words.push(word);
-        }
-    }
-    words
-}
 
 #[test]
 #[ignore = "long"]
@@ -303,7 +291,8 @@ fn command_of_the_readme_prints_what_the_readme_shows() {
     let (arguments, shown) = example.split_once("…\n```").unwrap().0.split_once('\n').unwrap();
     let (code, text, stderr) = sim(Path::new("."), &Vec::from_iter(arguments.split(' ')));
     assert_eq!(code, 0, "{text}{stderr}");
-    assert_eq!(without_times(text.split_once("\n\n").unwrap().0), without_times(shown));
+    let printed = text.split_once("\n\n").unwrap().0;
+    assert!(printed == shown.trim_end(), "the README has to show:\n{printed}");
 }
 
 #[test]
