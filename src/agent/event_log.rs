@@ -2,6 +2,9 @@
 //!
 //! Each change is serialised once. Readers keep a cursor and read when their connection can take more. `session`
 //! decides which changes are kept and what a reader gets; `http::watch` sends it.
+//!
+//! The view (`joined` and `isolated`) is a state beside the changes, and has no revision: each reader is told its present value. A worse
+//! state is sent before the pending changes, and a better state after them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};

@@ -1,6 +1,10 @@
 //! What follows from writes of two managers that have met. Each answer is a function of the tables, so all nodes have the same answer.
 //!
 //! A protection fails closed: a missing record never opens a container.
+//!
+//! Only the node of a task decides that the task's spec has lost, as other nodes cannot tell such a spec from a spec that is on its way.
+//! That node gives the task a version below the winner's, and the planners of all versions replace it. No manager writes the winner again,
+//! which could overwrite a newer spec.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
