@@ -282,7 +282,6 @@ fn run_by_a_plain_name_passes_and_fits_on_a_screen_unless_it_is_verbose() {
     assert!(sim(Path::new("."), &["run", "kill", "--verbose"]).1.contains("\nfigures\n"));
 }
 
-
 #[test]
 #[ignore = "long"]
 fn command_of_the_readme_prints_what_the_readme_shows() {
@@ -292,7 +291,7 @@ fn command_of_the_readme_prints_what_the_readme_shows() {
     let (code, text, stderr) = sim(Path::new("."), &Vec::from_iter(arguments.split(' ')));
     assert_eq!(code, 0, "{text}{stderr}");
     let printed = text.split_once("\n\n").unwrap().0;
-    assert!(printed == shown.trim_end(), "the README has to show:\n{printed}");
+    assert_eq!(printed, shown.trim_end(), "the README has to show:\n{printed}");
 }
 
 #[test]
