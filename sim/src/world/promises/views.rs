@@ -31,8 +31,9 @@ impl World {
             }
             self.judge_cut_off(look, host);
             self.judge_clone(look, host);
-            let is_trusted =
-                self.host(host).driver().is_some_and(|driver| driver.node().is_muted() && !driver.view().is_isolated);
+            // A process that is paused at its start has told its programs nothing yet.
+            let driver = self.host(host).driver().filter(|_| !self.host(host).is_paused());
+            let is_trusted = driver.is_some_and(|driver| driver.node().is_muted() && !driver.view().is_isolated);
             self.promise(Rule::Told, !is_trusted, |_| {
                 format!("{host} has yielded its id, and does not say that it is isolated")
             });
