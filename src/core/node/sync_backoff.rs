@@ -1,7 +1,7 @@
 //! When a difference between this node and another one leads to a sync.
 //!
 //! Digests that differ are normal while an update is on its way. Two in a row lead to a sync. Syncs that repair nothing
-//! come ever more rarely, up to a limit; one that repairs something resets the interval.
+//! come ever more rarely, up to a limit. A sync that repairs something resets the interval, and equal digests shorten it.
 
 use std::time::Duration;
 
@@ -31,8 +31,11 @@ impl Default for SyncBackoff {
 }
 
 impl SyncBackoff {
-    /// A digest was equal.
+    /// A digest was equal. Two in a row show that the difference behind futile syncs is over, and the next difference is a new one.
     pub(super) fn equal(&mut self, now: Now) {
+        if self.differences == 0 {
+            self.interval = (self.interval / 2).max(SYNC_INTERVAL_MIN);
+        }
         self.equal = now.mono;
         self.differences = 0;
     }
