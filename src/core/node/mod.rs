@@ -202,6 +202,10 @@ impl Node {
         node.endpoints.follow_mutant(&node.core.config);
         node.load_specs(start.specs, start.collected);
         node.continue_rotation(now);
+        if own_cas.1 != 0 {
+            // The disk may lack the step that the reserve belongs to.
+            node.core.timers.set_by(now.mono, Alarm::Resign);
+        }
         node.endpoints.restore(&mut node.core, start.tables, new_state);
         node.members.load_known_members(&mut node.core, now, start.known_members);
         node
@@ -599,7 +603,7 @@ impl Node {
             }
             Command::Seeds(addresses) => members.set_seeds(parts.core, now, addresses),
             Command::OwnSpecsStored(specs) => self.own_specs_stored(now, specs),
-            Command::SpecStored { slot, spec } => parts.spec.stored(slot, &spec),
+            Command::SpecStored { slot, spec } => self.spec_stored(now, slot, &spec),
             Command::DeltaStored(delta) => parts.endpoints.delta_stored(parts.core, members.list(), now, delta),
             Command::DeltaStoreFailed => parts.endpoints.delta_store_failed(parts.core, now),
             Command::LeaderTerm(term) => {

@@ -13,7 +13,7 @@ use super::time::Now;
 use super::timer_table::Alarm;
 use crate::record::spec::{Hlc, SpecEntry, SpecField};
 use crate::wire::certificate::Credential;
-use crate::wire::signed_spec::SignedSpec;
+use crate::wire::signed_spec::{SignedSpec, is_ca_slot};
 
 /// Received entries handled without a pause, some 1.5 ms.
 const HANDLED_AT_ONCE: usize = 12;
@@ -83,6 +83,14 @@ impl Node {
             {
                 self.spec.correct_disk(&mut self.core, slot);
             }
+        }
+    }
+
+    /// An entry is on the disk.
+    pub(super) fn spec_stored(&mut self, now: Now, slot: u64, spec: &Arc<SignedSpec>) {
+        self.spec.stored(slot, spec);
+        if is_ca_slot(slot) {
+            self.announce_cas(now, None);
         }
     }
 

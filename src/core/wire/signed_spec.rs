@@ -192,6 +192,11 @@ pub fn slot_hash((key, timestamp): &Slot) -> u64 {
     hash >> 1 | u64::from(!is_ca) << 63
 }
 
+/// Whether a [`slot_hash`] is that of a step of a CA rotation.
+pub const fn is_ca_slot(hash: u64) -> bool {
+    hash >> 63 == 0
+}
+
 /// The field's number and name in the encoded body.
 fn field_number(field: &SpecField) -> (u8, String) {
     match field {

@@ -22,7 +22,7 @@ use crate::node::timer_table::Alarm;
 use crate::record::spec::{CaPhase, CaStep, SpecEntry, SpecField, SpecKey, SpecValue, Subject};
 use crate::record::{NodeId, NodeMeta, Role, Status};
 use crate::wire::certificate::{Anchors, Certified, Credential, CredentialError, ca_tag};
-use crate::wire::signed_spec::{Proof, SignedSpec, SpecVersion, slot_hash};
+use crate::wire::signed_spec::{Proof, SignedSpec, SpecVersion, is_ca_slot, slot_hash};
 
 /// Spec entries signed again without a pause: each costs some 20 µs.
 const RESIGNED_AT_ONCE: usize = 128;
@@ -93,7 +93,9 @@ impl Spec {
     /// # Errors
     /// [`SpecRefused`]: it is forged, or re-signed by a member that may not do so.
     pub(super) fn verify(&self, signed: &SignedSpec, entry: &SpecEntry) -> Result<(Certified, u32), SpecRefused> {
-        self.check_signer(signed.verify(self.cluster, &self.anchors, entry.timestamp.signer), entry)
+        // Until a new CA is the only one, it comes after the one that it replaces.
+        let is_new_ca = |ca| self.anchors.rank(ca) > Some(0);
+        self.check_signer(signed.verify(self.cluster, &self.anchors, entry.timestamp.signer), entry, is_new_ca)
     }
 
     /// [`Spec::verify`] for an entry whose signature this node has verified before it stored the entry.
@@ -102,19 +104,21 @@ impl Spec {
         signed: &SignedSpec,
         entry: &SpecEntry,
     ) -> Result<(Certified, u32), SpecRefused> {
-        self.check_signer(signed.proof(&self.anchors, entry.timestamp.signer), entry)
+        // The CA was new then. The disk may lack the step that has made it the only CA since.
+        self.check_signer(signed.proof(&self.anchors, entry.timestamp.signer), entry, |_| true)
     }
 
     fn check_signer(
         &self,
         proof: Result<Proof, CredentialError>,
         entry: &SpecEntry,
+        is_new_ca: impl Fn(u32) -> bool,
     ) -> Result<(Certified, u32), SpecRefused> {
         let Proof { certified, ca, re_signed_by } = proof.map_err(|_| SpecRefused::Forged)?;
-        // Until a new CA is the only one, it comes after the one that it replaces.
-        let is_new_ca = self.anchors.rank(ca) > Some(0);
         match re_signed_by {
-            Some(by) if !self.store.accepts_new_signer(by, is_new_ca, entry.timestamp) => Err(SpecRefused::NotEntitled),
+            Some(by) if !self.store.accepts_new_signer(by, is_new_ca(ca), entry.timestamp) => {
+                Err(SpecRefused::NotEntitled)
+            }
             _ => Ok((certified, ca)),
         }
     }
@@ -197,7 +201,9 @@ impl Spec {
         let is_changing = self.is_changing_ca() && self.anchors.is_latest(in_use);
         // Members do not compare deletions, so a deletion may keep its old signature until it is collected.
         let old = is_changing.then(|| self.store.all().find(|held| held.ca != in_use && !held.is_deletion())).flatten();
-        old.map_or((in_use, reserve), |held| (held.ca, in_use))
+        // After a start without the step, this node would not trust the CA under which the others have signed all entries again.
+        let has_step = self.anchors.rank(reserve).is_some() && !self.unstored.keys().any(|slot| is_ca_slot(*slot));
+        old.map_or((in_use, if has_step { reserve } else { 0 }), |held| (held.ca, in_use))
     }
 
     // ---- a manager with an earlier CA ------------------------------------------------------------------------------

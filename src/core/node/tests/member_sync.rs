@@ -97,10 +97,12 @@ fn metadata_of_a_later_format_is_stored_and_passed_on() {
 fn command_for_one_detail_leaves_the_others_unchanged() {
     let mut harness = Harness::new();
     let metadata: BTreeMap<_, _> = [("rack".to_owned(), "7".to_owned())].into();
+    // Only the reserve of a trusted CA is announced.
+    let reserve_ca = harness.node.spec.anchors().certificates().map(crate::wire::certificate::ca_tag).next().unwrap();
     let commands = [
         Command::LeaderTerm(Some(5)),
         Command::Metadata(metadata.clone()),
-        Command::Certificates { expires_at_ms: 9, ca: 1, reserve_ca: 2 },
+        Command::Certificates { expires_at_ms: 9, ca: 1, reserve_ca },
     ];
     // The result does not depend on the order.
     for first in 0..commands.len() {
@@ -112,7 +114,7 @@ fn command_for_one_detail_leaves_the_others_unchanged() {
             metadata: metadata.clone(),
             certificate_expires_at_ms: 9,
             certificate_ca: 1,
-            reserve_ca: 2,
+            reserve_ca,
             ..Details::default()
         };
         assert_eq!(harness.node.members.meta().details, expected);
