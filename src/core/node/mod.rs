@@ -63,6 +63,7 @@ mod simulation;
 mod spec;
 mod spec_entries;
 mod spec_refused;
+mod spread;
 mod suspects;
 mod sync_backoff;
 mod time;

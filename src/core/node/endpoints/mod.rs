@@ -73,6 +73,7 @@ use super::generation::is_credible;
 use super::members::member::{Member, StatusChange};
 use super::members::member_list::MemberList;
 use super::mutants::Mutant;
+use super::spread::announcements::Rounds;
 use super::timer_table::Alarm;
 use super::{Cause, Now, Peer};
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
@@ -112,7 +113,7 @@ impl Endpoints {
             listeners: Listeners::default(),
             rings: Rings::default(),
             queue: SendQueue::default(),
-            repair: LazyRepair::default(),
+            repair: LazyRepair::new(),
             anti_entropy: AntiEntropy::default(),
             arrivals: Arrivals::default(),
             lag: Lag::default(),
@@ -158,7 +159,7 @@ impl Endpoints {
 
     /// Lengths of the queues: deltas to send, announcements, missing deltas, pending deltas.
     pub(super) fn queue_lengths(&self) -> [usize; 4] {
-        [self.queue.len(), self.repair.announced(), self.repair.missing(), self.store.pending()]
+        [self.queue.len(), self.repair.announcements.len(), self.repair.wants.len(), self.store.pending()]
     }
 
     // ---- own writes ----------------------------------------------------------------------------------------------
@@ -568,11 +569,11 @@ impl Endpoints {
             if table.scope == Scope::Attachments {
                 self.rings.update(&self.store, members, table.owner);
             }
-            let was_lost = self.repair.is_lost(table);
-            for range in self.repair.found(table.at(delta.version())) {
+            let was_lost = self.repair.wants.is_lost(table);
+            for range in self.repair.wants.found(table, delta.version()) {
                 self.queue.push(core, now, table, range, Version::NONE);
             }
-            self.repair.announce(core, now, table, was_lost);
+            self.repair.announcements.add(core, now, table, Rounds::after(was_lost));
         }
     }
 
@@ -630,7 +631,7 @@ impl Endpoints {
             } else {
                 self.want(core, now, sender, VersionRef { scope, owner, version }, is_large);
                 if let Some(range) = range {
-                    self.repair.cover(TableId { scope, owner }, range);
+                    self.repair.wants.cover(TableId { scope, owner }, range);
                 }
             }
         }
@@ -646,7 +647,7 @@ impl Endpoints {
     /// `from` has this version: schedules a request for it, if this node lacks it.
     pub(super) fn want(&mut self, core: &mut Context, now: Now, from: NodeId, version: VersionRef, is_large: bool) {
         if is_credible(now, version.version) && self.store.lacks(version.scope, version.owner, version.version) {
-            self.repair.want(core, now, from, version, is_large);
+            self.repair.wants.add(core, now, from, (version.into(), version.version), is_large);
         }
     }
 
@@ -662,7 +663,7 @@ impl Endpoints {
 
     /// A fetch of large deltas from `peer` has ended, with or without a result.
     pub(super) fn fetch_ended(&mut self, core: &mut Context, now: Now, peer: NodeId) {
-        self.repair.fetch_ended(core, now, peer);
+        self.repair.wants.fetch_ended(core, now, peer);
     }
 
     /// This process was stopped: datagrams in its receive buffer are old.

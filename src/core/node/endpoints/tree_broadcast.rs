@@ -1,15 +1,8 @@
-//! Tree broadcast of deltas over the ring of node ids.
-//!
-//! The writer covers the whole ring ([`RingRange`]). A node splits the range that it covers into [`BRANCHES`] parts and
-//! sends the delta to the first member of each part, which does the same with its part. So each attached member gets
-//! the delta once, after O(log n) hops, and no tree is stored anywhere. Deltas of one owner take the same way and stay
-//! in order; those of different owners take different ways. Nodes may know different members: the receiver of a part
-//! splits it by its own list. `lazy_repair` and `anti_entropy` repair what is lost.
+//! Sends deltas to all attached members, over the [tree](crate::node::spread::tree). `lazy_repair` and `anti_entropy` repair what is lost.
 //!
 //! The queue holds versions, not deltas: when an entry is sent, its delta leads to the newest version here. The first
 //! delta is sent at once; the ones right after it wait for [`Config::coalesce`](crate::node::Config::coalesce)
-//! and are sent together. Owners take turns, and all of them share a byte budget, so membership traffic never waits for
-//! endpoints.
+//! and are sent together. Owners take turns, and all of them share a byte budget.
 //!
 //! A process that was stopped finds old deltas in its receive buffers, those of connections too. Their records may be
 //! deleted by now. It applies none of them, and asks their senders for the present version.
@@ -22,23 +15,14 @@ use super::store::TableId;
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
 use crate::node::mutants::Mutant;
+use crate::node::spread::tree::{ANSWERS_MAX, Budget, QUEUE_MAX};
 use crate::node::timer_table::Alarm;
-use crate::node::{Identity, Instant, Now, micros};
+use crate::node::{Identity, Instant, Now};
 use crate::record::network::NetworkId;
 use crate::record::{NodeId, Version};
 use crate::wire::codec;
 use crate::wire::endpoint_delta::{Broadcast, Delta, IHave, RingRange, Scope};
 
-/// Parts that a node splits its range into.
-const BRANCHES: usize = 4;
-/// Bytes of deltas that a node sends in a second, on average: some ten thousand changes.
-const BYTES_PER_S: u64 = 16 * 1024 * 1024;
-/// Bytes that a node may send at once after a pause.
-const BURST_BYTES: u64 = 2 * 1024 * 1024;
-/// Queued entries: one for each table that is written to, and a few more.
-const QUEUE_MAX: usize = 16_384;
-/// Datagrams sent for one datagram full of IWANT, at most. The requester asks again for the rest.
-const ANSWERS_MAX: usize = 8;
 /// Bytes of an encoded range, at most.
 const RANGE_BYTES_MAX: usize = 1 + 9;
 
@@ -50,20 +34,12 @@ pub(super) struct SendQueue {
     /// The owner that was served last.
     served: Option<NodeId>,
     sent: Instant,
-    credit_bytes: u64,
-    credited: Instant,
+    budget: Budget,
 }
 
 impl SendQueue {
     pub(super) fn len(&self) -> usize {
         self.queue.len()
-    }
-
-    /// Token bucket: the budget grows with time.
-    fn refill(&mut self, now: Now) {
-        let earned = micros(now.mono - self.credited).saturating_mul(BYTES_PER_S) / 1_000_000;
-        self.credit_bytes = self.credit_bytes.saturating_add(earned).min(BURST_BYTES);
-        self.credited = now.mono;
     }
 
     /// Queued entries, starting with the owner after the one that was served last.
@@ -112,10 +88,10 @@ impl SendQueue {
     /// Sends queued deltas, as far as the budget goes.
     pub(super) fn send_due(&mut self, core: &mut Context, audience: &mut Audience<'_>, now: Now) {
         self.sent = now.mono;
-        self.refill(now);
+        self.budget.refill(now);
         let mut batches = BTreeMap::new();
         for (owner, scope, range) in self.in_turn() {
-            if self.credit_bytes == 0 {
+            if self.budget.is_spent() {
                 break;
             }
             self.served = Some(owner);
@@ -141,9 +117,9 @@ impl SendQueue {
         delta: &Delta,
         range: RingRange,
     ) {
-        self.refill(now);
+        self.budget.refill(now);
         let mut batches = BTreeMap::new();
-        if self.credit_bytes > 0 {
+        if !self.budget.is_spent() {
             self.add_to_batches(core, audience, delta, range, &mut batches);
         }
         for batch in batches.into_values() {
@@ -161,7 +137,7 @@ impl SendQueue {
         batches: &mut BTreeMap<NodeId, Batch>,
     ) {
         let bytes = encode(core, delta);
-        for (to, range) in audience.split(delta.scope, [core.me.id, delta.owner], range, BRANCHES) {
+        for (to, range) in audience.branches(delta.scope, [core.me.id, delta.owner], range) {
             let batch = batches.entry(to.id).or_insert_with(|| Batch::new(to));
             let Some(bytes) = &bytes else {
                 batch.announcements.push(announce_large(delta, range));
@@ -180,7 +156,7 @@ impl SendQueue {
         let mut writer = core.writer();
         if !deltas.is_empty() {
             writer.deltas(&deltas);
-            self.credit_bytes = self.credit_bytes.saturating_sub(deltas.len() as u64);
+            self.budget.spend(deltas.len());
         }
         let mut rest = announcements.as_slice();
         loop {
