@@ -71,6 +71,8 @@ pub(super) enum RpcPurpose {
     CompareSpecs(SpecComparison),
     /// The deletions of this manager, from this slot on.
     FetchDeletions(Identity, u64),
+    /// Spec entries that are too large for a datagram, or whose certificates are unknown, of this peer.
+    FetchSpecs(NodeId),
     /// Node metadata that is too large for a datagram.
     FetchMeta,
     /// Anti-entropy of endpoint tables; how many scopes both nodes were known to hold.

@@ -19,6 +19,7 @@
 //! | [`failure_detector`] | probes after a time-out, indirect probes, local health |
 //! | [`endpoints`] | endpoint tables of all members, and their replication |
 //! | [`spec`] | operators' settings (spec entries), signatures, trusted CAs |
+//! | [`spread`] | the tree and the announcements, by which both spread their changes |
 //! | [`acks`] | waiting until all members have a change |
 //! | [`session_key`] | changes of this node's key for datagrams |
 //! | [`reachability`] | reachability tests for `gossipctl doctor` |
@@ -101,7 +102,7 @@ use self::parts::Parts;
 use self::reachability::Reachability;
 use self::session_key::SessionKeys;
 use self::signer::Signer;
-use self::spec::Spec;
+use self::spec::{News, Spec};
 pub use self::spec::ca_rotation::{Authorities, CaChange};
 pub use self::spec::{SpecChange, SpecChangeError, Superseded};
 pub use self::spec_refused::SpecRefused;
@@ -316,26 +317,25 @@ impl Node {
                 PacketKind::IndirectProbe
             }
             Section::Specs(batch) => {
-                batch.into_specs().for_each(|signed| _ = self.handle_spec(now, signed, true));
+                batch.into_specs().for_each(|signed| _ = self.handle_spec(now, signed, News::Heard));
                 return Ok(None);
             }
-            Section::MetaWanted(ids) => {
-                members.handle_meta_wanted(parts.core, now, sender, &ids);
+            Section::SpecBroadcasts(broadcasts) => {
+                self.handle_spec_broadcasts(now, sender, broadcasts);
+                PacketKind::Specs
+            }
+            Section::SpecHave(announced) => {
+                announced.into_iter().for_each(|have| parts.spec.handle_have(parts.core, now, sender, have));
+                PacketKind::Specs
+            }
+            Section::SpecWant(slots) => {
+                parts.spec.handle_want(parts.core, members.list(), sender, &slots);
+                PacketKind::Specs
+            }
+            section => {
+                members.handle_meta_section(parts.core, now, sender, section);
                 return Ok(None);
             }
-            Section::MetaNotices(notices) => {
-                members.fetch_meta(parts.core, now, sender, &notices);
-                return Ok(None);
-            }
-            Section::MetaReminders(reminders) => {
-                members.handle_reminders(parts.core, sender, &reminders);
-                return Ok(None);
-            }
-            Section::Maintenance(windows) => {
-                members.shorten_maintenance(now, windows);
-                return Ok(None);
-            }
-            Section::Meta(_) | Section::EndpointsDigest(_) | Section::Unknown(_) => return Ok(None),
         };
         Ok(Some(kind))
     }
@@ -403,6 +403,7 @@ impl Node {
                 self.handle_received_specs(now);
                 Reply::Done
             }
+            Request::FetchSpecs { slots } => parts.spec.fetch(&slots),
             Request::HasSpecs { have } => Reply::HasSpecs(parts.spec.has_stored(parts.core, &have)),
             Request::Endpoints(request) => {
                 Reply::Endpoints(parts.endpoints.serve(parts.core, members.list(), now, peer, request))
@@ -438,11 +439,11 @@ impl Node {
         match outcome {
             // This node was removed, and gets the entry.
             Ok((_, Some(Reply::Removed(batch)))) => {
-                batch.into_specs().take(1).for_each(|signed| _ = self.handle_spec(now, signed, false));
+                batch.into_specs().take(1).for_each(|signed| _ = self.handle_spec(now, signed, News::Old));
             }
             // The member has gone back to an earlier version, and its new metadata is on its way.
             Ok((_, Some(Reply::Refused(_))))
-                if matches!(purpose, RpcPurpose::FetchDeletions(..) | RpcPurpose::CompareMembers(_)) =>
+                if matches!(purpose, RpcPurpose::FetchDeletions(..) | RpcPurpose::CompareMembers(_) | RpcPurpose::FetchSpecs(_)) =>
             {
                 self.handle_failed_rpc(now, purpose);
             }
@@ -538,6 +539,7 @@ impl Node {
                     parts.endpoints.state_synced(parts.core, list, now, peer, digest);
                 }
             }
+            (RpcPurpose::FetchSpecs(from), reply) => self.specs_fetched(now, from, Some(reply)),
             (RpcPurpose::CompareEndpoints(scopes), Reply::Endpoints(reply)) => {
                 parts.endpoints.handle_reply(parts.core, members.list(), now, peer, scopes, reply);
             }
@@ -579,6 +581,7 @@ impl Node {
                 let (members, mut parts) = self.split();
                 members.merge_lists(&mut parts, now);
             }
+            RpcPurpose::FetchSpecs(peer) => self.specs_fetched(now, peer, None),
             RpcPurpose::FetchDeltas(peer) => self.endpoints.fetch_ended(&mut self.core, now, peer),
             RpcPurpose::CompareEndpoints(_) | RpcPurpose::FirstTables { .. } => self.endpoints.comparison_failed(now),
             _ => {}
@@ -755,6 +758,9 @@ impl Node {
                 }
             }
             Alarm::MergeLists => members.merge_lists(parts, now),
+            Alarm::SpecBroadcasts => self.send_spec_broadcasts(now),
+            Alarm::SpecHave => parts.spec.send_have(parts.core, members.list(), now),
+            Alarm::SpecWant => parts.spec.send_want(parts.core, members.list(), now),
             Alarm::ReceivedSpecs => self.handle_received_specs(now),
             Alarm::FetchDeletions => parts.spec.fetch_deletions(parts.core, members.list(), now),
             Alarm::ReturnedValues => parts.spec.report_returned_values(parts.core, members.list()),

@@ -8,12 +8,15 @@ use super::context::Phase;
 use super::events::{Effect, Event, LoadedSpec};
 use super::spec::ca_rotation::SIGN_TABLES_AFTER;
 use super::spec::store::Outcome;
-use super::spec::{self, Arrival, Received};
+use super::spec::{self, Arrival, News, Received};
 use super::time::Now;
 use super::timer_table::Alarm;
+use crate::record::NodeId;
 use crate::record::spec::{Hlc, SpecEntry, SpecField};
 use crate::wire::certificate::Credential;
+use crate::wire::rpc::Reply;
 use crate::wire::signed_spec::{SignedSpec, is_ca_slot};
+use crate::wire::spec_broadcast::SpecBroadcast;
 
 /// Received entries handled without a pause, some 1.5 ms.
 const HANDLED_AT_ONCE: usize = 12;
@@ -31,22 +34,46 @@ impl Node {
     }
 
     /// Handles an entry from any source. Returns whether it was new.
-    pub(super) fn handle_spec(&mut self, now: Now, signed: SignedSpec, broadcast: bool) -> bool {
+    pub(super) fn handle_spec(&mut self, now: Now, signed: SignedSpec, news: News) -> bool {
         match self.spec.accept(&mut self.core, now, signed) {
             Arrival::Ignored => false,
             Arrival::Deleted(deletion) => {
-                self.handle_spec(now, deletion, true);
+                self.handle_spec(now, deletion, News::Own);
                 false
             }
             Arrival::Resigned => true,
             Arrival::New(slot, outcome) => {
                 self.specs_changed(now, outcome);
-                let cluster_size = self.members.list().active_count() + 1;
-                if broadcast && self.spec.broadcast(&self.core, slot, cluster_size) {
-                    self.members.schedule_broadcast(&mut self.core, now);
-                }
+                self.spec.spread(&mut self.core, now, slot, news);
                 true
             }
+        }
+    }
+
+    /// Handles entries that have come without their certificates.
+    pub(super) fn handle_spec_broadcasts(&mut self, now: Now, sender: NodeId, broadcasts: Vec<SpecBroadcast>) {
+        for broadcast in broadcasts {
+            if let Some(signed) = self.spec.handle_broadcast(&mut self.core, self.members.list(), now, sender, broadcast) {
+                self.handle_spec(now, signed, News::Heard);
+            }
+        }
+    }
+
+    /// A fetch of entries has ended, with or without a reply.
+    pub(super) fn specs_fetched(&mut self, now: Now, from: NodeId, reply: Option<Reply>) {
+        if let Some(Reply::Specs(specs)) = reply {
+            self.spec.pushed(specs);
+            self.handle_received_specs(now);
+        }
+        self.spec.fetch_ended(&mut self.core, now, from);
+    }
+
+    /// Sends new entries over the tree, or begins their gossip.
+    pub(super) fn send_spec_broadcasts(&mut self, now: Now) {
+        let Self { core, members, spec, .. } = self;
+        spec.send_broadcasts(core, members.list(), now, members.lowest_protocol(core, spec));
+        if spec.gossiped() > 0 {
+            members.schedule_broadcast(core, now);
         }
     }
 
@@ -56,7 +83,8 @@ impl Node {
         while let Some(received) = self.spec.next_received() {
             match received {
                 Received::Entry { signed, is_news } => {
-                    self.handle_spec(now, signed, is_news && self.core.phase.is_joined());
+                    let news = if is_news && self.core.phase.is_joined() { News::Heard } else { News::Old };
+                    self.handle_spec(now, signed, news);
                     left = left.saturating_sub(1);
                 }
                 Received::End(Some(piece)) => {
@@ -78,7 +106,7 @@ impl Node {
     pub(super) fn own_specs_stored(&mut self, now: Now, stored: Vec<SignedSpec>) {
         for signed in stored {
             let slot = signed.slot();
-            if !self.handle_spec(now, signed, true)
+            if !self.handle_spec(now, signed, News::Own)
                 && let Some(slot) = slot
             {
                 self.spec.correct_disk(&mut self.core, slot);
@@ -122,7 +150,7 @@ impl Node {
     /// [`Node::unproven_specs`]. They replace this node's own ones, and what the manager does not know is gone.
     pub(super) fn follow_restored_manager(&mut self, now: Now, theirs: Vec<SignedSpec>) {
         for signed in theirs {
-            self.handle_spec(now, signed, false);
+            self.handle_spec(now, signed, News::Old);
         }
         let (outcome, forgotten) = self.spec.drop_unproven();
         self.specs_changed(now, outcome);

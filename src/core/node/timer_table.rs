@@ -18,12 +18,18 @@ pub(super) enum Alarm {
     Sync,
     /// Look for members that are not reached.
     Rejoin,
-    /// Next round of node metadata and spec entries.
+    /// Next round of gossip with node metadata and spec entries.
     Broadcast,
     /// Next step of a change of this node's session key.
     SessionKey,
     /// Merge more of the received members, or compare with the next list.
     MergeLists,
+    /// Send new spec entries.
+    SpecBroadcasts,
+    /// Announce spec entries.
+    SpecHave,
+    /// Ask for missing spec entries.
+    SpecWant,
     /// Handle more of the received spec entries.
     ReceivedSpecs,
     /// Ask a manager for deletions.

@@ -22,6 +22,7 @@ use super::reachability::{Callback, PeerView, ReachabilityMessage};
 use super::rpc::{Deletions, Liveness, MemberBuckets, MemberDifferences, MemberEntry, Reply, Request};
 use super::signed_meta::{Head, SignedMeta};
 use super::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash, version_hash};
+use super::spec_broadcast::{SpecBroadcast, SpecHave};
 use super::{join_rpc, sealed_packet};
 use crate::record::format::Since;
 use crate::record::network::tests::{attachment, web};
@@ -224,6 +225,13 @@ fn digests_metadata_and_specs_in_datagrams() {
         &|writer| writer.specs(specs.iter()) == 1,
         Section::Specs(Batch::by_signer(specs.iter()).remove(0)),
     );
+    let broadcasts = vec![SpecBroadcast::new(&drain(), Some(RingRange(300)))];
+    let written = |writer: &mut Writer| writer.spec_broadcasts(&broadcasts) == 1;
+    check_section("spec broadcast", &written, Section::SpecBroadcasts(broadcasts.clone()));
+    let timestamp = Timestamp { at: AT, signer: id(1) };
+    let have = vec![SpecHave { slot: 300, timestamp, is_large: true, range: Some(RingRange(300)) }];
+    check_section("spec announcement", &|writer| writer.spec_have(&have) == 1, Section::SpecHave(have.clone()));
+    check_section("wanted specs", &|writer| writer.spec_want(&[300]) == 1, Section::SpecWant(vec![300]));
     let meta = signed_meta();
     check_section("metadata", &|writer| writer.meta(std::iter::once(&meta)) == 1, Section::Meta(vec![meta.clone()]));
     let wanted = |writer: &mut Writer| {
@@ -361,6 +369,7 @@ fn requests_to_members() {
         ),
         ("RPC reachability", Request::TestReachability { nonce: 7, timeout_ms: 300 }),
         ("RPC comparison of buckets", Request::CompareSpecBuckets { digests: vec![300, 5] }),
+        ("RPC request for specs", Request::FetchSpecs { slots: vec![300] }),
         ("RPC request for deletions", Request::FetchDeletions { from: 300 }),
         (
             "RPC comparison of members",
@@ -398,6 +407,7 @@ fn replies_of_members() {
         ("RPC alive", Reply::Alive { generation: 7, incarnation: 2, signature: Some([6; 64]) }),
         ("RPC different specs", Reply::SpecDifferences { specs: specs.clone(), wanted: vec![300], until: u64::MAX }),
         ("RPC metadata", Reply::Meta(vec![signed_meta()])),
+        ("RPC fetched specs", Reply::Specs(specs.clone())),
         ("RPC has specs", Reply::HasSpecs(true)),
         ("RPC removed", Reply::Removed(specs[0].clone())),
         ("RPC different endpoints", Reply::Endpoints(EndpointReply::Differences(vec![bucket]))),

@@ -4,6 +4,7 @@
 //! UDP:
 //! * [`sealed_packet`]: encryption and replay protection of datagrams;
 //! * [`packet`]: the decrypted payload, a sequence of sections;
+//! * [`spec_broadcast`]: spec entries in a tree broadcast, and their announcements;
 //! * [`reachability`]: datagrams of the reachability test (`gossipctl doctor`).
 //!
 //! TLS:
@@ -44,6 +45,7 @@ pub mod rpc;
 pub mod sealed_packet;
 pub mod signed_meta;
 pub mod signed_spec;
+pub mod spec_broadcast;
 
 pub use self::codec::DecodeError;
 pub use self::sealed_packet::{Channel, DropCause, KeyAgreement};

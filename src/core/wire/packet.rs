@@ -22,6 +22,7 @@ use super::evidence::{Evidence, Signature};
 use super::reachability::ReachabilityMessage;
 use super::signed_meta::SignedMeta;
 use super::signed_spec::{Batch, SignedSpec, SpecVersion};
+use super::spec_broadcast::{SpecBroadcast, SpecHave};
 use crate::record::{NodeId, Version};
 
 /// Size of a section's header, in bytes.
@@ -47,7 +48,10 @@ const KIND_ENDPOINTS_DIGEST: u8 = 13;
 const KIND_REACHABILITY: u8 = 14;
 const KIND_MAINTENANCE: u8 = 15;
 const KIND_META_REMINDERS: u8 = 16;
-const KIND_LAST: u8 = KIND_META_REMINDERS;
+const KIND_SPEC_BROADCASTS: u8 = 17;
+const KIND_SPEC_HAVE: u8 = 18;
+const KIND_SPEC_WANT: u8 = 19;
+const KIND_LAST: u8 = KIND_SPEC_WANT;
 
 /// A suspicion about a node. The node gets it with a probe, so that it can refute it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -219,6 +223,12 @@ pub enum Section<'a> {
     Maintenance(Vec<(NodeId, Version, u32)>),
     /// A kind that this version does not know.
     Unknown(u8),
+    /// Spec entries without their certificates. Since protocol 5, as the next two kinds.
+    SpecBroadcasts(Vec<SpecBroadcast>),
+    /// Spec entries that the sender has.
+    SpecHave(Vec<SpecHave>),
+    /// The slot hashes of spec entries that the sender requests.
+    SpecWant(Vec<u64>),
 }
 
 impl Section<'_> {
@@ -240,6 +250,9 @@ impl Section<'_> {
             Self::EndpointsDigest(_) => KIND_ENDPOINTS_DIGEST,
             Self::Reachability(_) => KIND_REACHABILITY,
             Self::Maintenance(_) => KIND_MAINTENANCE,
+            Self::SpecBroadcasts(_) => KIND_SPEC_BROADCASTS,
+            Self::SpecHave(_) => KIND_SPEC_HAVE,
+            Self::SpecWant(_) => KIND_SPEC_WANT,
             Self::Unknown(kind) => *kind,
         }
     }
@@ -375,6 +388,21 @@ impl Writer {
         }
     }
 
+    /// Adds as many entries as fit, and returns their number.
+    pub fn spec_broadcasts(&mut self, broadcasts: &[SpecBroadcast]) -> usize {
+        self.write_list(KIND_SPEC_BROADCASTS, broadcasts)
+    }
+
+    /// Adds as many announcements as fit, and returns their number.
+    pub fn spec_have(&mut self, announced: &[SpecHave]) -> usize {
+        self.write_list(KIND_SPEC_HAVE, announced)
+    }
+
+    /// Adds as many requests as fit, and returns their number.
+    pub fn spec_want(&mut self, slots: &[u64]) -> usize {
+        self.write_list(KIND_SPEC_WANT, slots)
+    }
+
     /// Adds a request or an acknowledgement. Returns `false` if it does not fit.
     pub fn spec_ack(&mut self, ack: &SpecAck) -> bool {
         self.write_section(KIND_SPEC_ACK, &codec::encode(ack))
@@ -454,6 +482,9 @@ pub fn sections(mut payload: &[u8]) -> Result<Vec<Section<'_>>, DecodeError> {
                     .map_or(Section::Unknown(KIND_REACHABILITY), |(message, _)| Section::Reachability(message))
             }
             KIND_MAINTENANCE => Section::Maintenance(decode_list("maintenance window", body)?),
+            KIND_SPEC_BROADCASTS => Section::SpecBroadcasts(decode_list("spec broadcast", body)?),
+            KIND_SPEC_HAVE => Section::SpecHave(decode_list("spec announcement", body)?),
+            KIND_SPEC_WANT => Section::SpecWant(decode_list("spec request", body)?),
             other => Section::Unknown(other),
         });
         payload = rest;

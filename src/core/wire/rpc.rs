@@ -1,7 +1,7 @@
 //! Requests and replies between members over TLS: full-state sync (push-pull), anti-entropy, and probes where datagrams
 //! do not get through.
 //!
-//! A connection carries one request and one reply. The first byte of each is its [protocol](super::protocol), the rest is
+//! The first byte of each request and reply is its [protocol](super::protocol), the rest is
 //! bincode. Variants are only appended.
 
 use std::net::SocketAddr;
@@ -201,6 +201,11 @@ pub enum Request {
         /// All members that the requester has in them.
         versions: Vec<MemberVersion>,
     },
+    /// Requests spec entries with their certificates. Since protocol 5.
+    FetchSpecs {
+        /// The hashes of their slots.
+        slots: Vec<u64>,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -271,6 +276,8 @@ pub enum Reply {
     },
     /// Answers [`Request::CompareMembers`].
     MemberDifferences(MemberDifferences),
+    /// Answers [`Request::FetchSpecs`], grouped by signer.
+    Specs(Vec<Batch>),
 }
 
 impl Request {
@@ -285,6 +292,7 @@ impl Request {
         let protocol = match self {
             Self::FetchDeletions { .. } => Self::DELETIONS_PROTOCOL,
             Self::CompareMembers { .. } => Self::BUCKETS_PROTOCOL,
+            Self::FetchSpecs { .. } => super::spec_broadcast::PROTOCOL,
             _ => Protocol::OLDEST,
         };
         codec::encode_message(protocol, self)
@@ -339,6 +347,7 @@ impl Request {
             | Self::CompareSpecBuckets { .. }
             | Self::FetchDeletions { .. }
             | Self::PushSpecs { .. }
+            | Self::FetchSpecs { .. }
             | Self::HasSpecs { .. }
             | Self::Endpoints(_)
             | Self::TestReachability { .. }
@@ -363,6 +372,7 @@ impl Reply {
             | Self::SpecDifferences { .. }
             | Self::SpecBuckets { .. }
             | Self::Deletions(_)
+            | Self::Specs(_)
             | Self::HasSpecs(_)
             | Self::Meta(_)
             | Self::Endpoints(_)

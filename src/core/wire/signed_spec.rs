@@ -36,7 +36,7 @@ use crate::record::{Availability, ClusterId, NodeId, Role};
 
 /// The format of encoded bodies.
 pub const SPEC_FORMAT: u8 = 1;
-/// Largest body, in bytes. An entry that does not fit into a datagram together with its certificate is sent over TCP.
+/// Largest body, in bytes. An entry that does not fit into a datagram is sent over TCP.
 pub const BODY_BYTES_MAX: usize = 1_024;
 
 /// Largest encoded [`OriginalSigner`], in bytes.
@@ -91,9 +91,9 @@ pub struct SignedSpec {
     certificate: Arc<[u8]>,
 }
 
-/// One spec entry inside a [`Batch`].
+/// A spec entry without its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-struct Item {
+pub(super) struct Item {
     body: Vec<u8>,
     original_signer: Option<OriginalSigner>,
     signature: [u8; SIGNATURE_BYTES],
@@ -103,6 +103,13 @@ impl From<&SignedSpec> for Item {
     fn from(spec: &SignedSpec) -> Self {
         let SignedSpec { body, original_signer, signature, certificate: _ } = spec;
         Self { body: body.clone(), original_signer: *original_signer, signature: *signature }
+    }
+}
+
+impl Item {
+    pub(super) fn with_certificate(self, certificate: Arc<[u8]>) -> SignedSpec {
+        let Self { body, original_signer, signature } = self;
+        SignedSpec { body, original_signer, signature, certificate }
     }
 }
 
@@ -149,12 +156,7 @@ impl Batch {
     /// Returns the spec entries one by one.
     pub fn into_specs(self) -> impl Iterator<Item = SignedSpec> {
         let certificate: Arc<[u8]> = self.certificate.into();
-        self.items.into_iter().map(move |Item { body, original_signer, signature }| SignedSpec {
-            body,
-            original_signer,
-            signature,
-            certificate: Arc::clone(&certificate),
-        })
+        self.items.into_iter().map(move |item| item.with_certificate(Arc::clone(&certificate)))
     }
 
     /// The number of spec entries.
@@ -315,6 +317,11 @@ impl SignedSpec {
         }
         let OriginalSigner { role, role_assigned_at } = *original_signer;
         Ok(Proof { certified: Certified { id: signer, role, role_assigned_at }, ca, re_signed_by: Some(holder) })
+    }
+
+    /// The certificate of the member whose signature the entry has.
+    pub const fn certificate(&self) -> &Arc<[u8]> {
+        &self.certificate
     }
 
     /// The [`slot_hash`] of the entry; `None` if the body cannot be decoded.

@@ -10,6 +10,7 @@ use crate::node::members::member_list::{MemberList, draw};
 use crate::node::spread::tree;
 use crate::node::suspects::{DRAWS, is_suspect};
 use crate::node::{Identity, SwimState};
+use crate::record::network::NetworkId;
 use crate::record::{NodeId, Status};
 use crate::wire::endpoint_delta::{RingRange, Scope};
 
@@ -24,9 +25,9 @@ pub(super) fn audience(store: &EndpointStore, members: &MemberList, scope: Scope
     }
 }
 
-/// The [`audience`] of each scope that has had a delta, by id. So a delta costs the same in a cluster of any size.
+/// The [`audience`] of each network that has had a delta, by id. So a delta costs the same in a cluster of any size.
 #[derive(Debug, Default)]
-pub(super) struct Rings(BTreeMap<Scope, Vec<NodeId>>);
+pub(super) struct Rings(BTreeMap<NetworkId, Vec<NodeId>>);
 
 /// What the senders of deltas and announcements read.
 pub(super) struct Audience<'a> {
@@ -39,12 +40,8 @@ impl Rings {
     /// A member has changed, or its attachments.
     pub(super) fn update(&mut self, store: &EndpointStore, members: &MemberList, id: NodeId) {
         let is_active = members.swim(id).is_some_and(|swim| swim.is_active());
-        self.0.retain(|scope, ring| {
-            let holds = match scope {
-                Scope::Attachments => true,
-                Scope::Network(network) => store.is_attached(*network, id),
-            };
-            match (ring.binary_search(&id), is_active && holds) {
+        self.0.retain(|network, ring| {
+            match (ring.binary_search(&id), is_active && store.is_attached(*network, id)) {
                 (Err(at), true) => ring.insert(at, id),
                 (Ok(at), false) => _ = ring.remove(at),
                 _ => {}
@@ -56,12 +53,13 @@ impl Rings {
 
 impl Audience<'_> {
     fn ring(&mut self, scope: Scope) -> &[NodeId] {
-        if !self.rings.0.contains_key(&scope) {
+        let Scope::Network(network) = scope else { return self.members.ring() };
+        if !self.rings.0.contains_key(&network) {
             let mut ring: Vec<_> = audience(self.store, self.members, scope).iter().map(|peer| peer.id).collect();
             ring.sort_unstable();
-            self.rings.0.extend((!ring.is_empty()).then_some((scope, ring)));
+            self.rings.0.extend((!ring.is_empty()).then_some((network, ring)));
         }
-        self.rings.0.get(&scope).map_or(&[], Vec::as_slice)
+        self.rings.0.get(&network).map_or(&[], Vec::as_slice)
     }
 
     /// So many random members of a scope. Others take the place of suspects, as far as some further draws find them.

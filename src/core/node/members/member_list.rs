@@ -37,7 +37,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rand::RngExt as _;
@@ -124,6 +124,8 @@ pub(in crate::node) struct MemberList {
     entries: IdMap<Entry>,
     /// Indexes of the entries that are alive or suspect, in no particular order. Random members are drawn from it.
     active: Vec<u32>,
+    /// Their ids in order, once a change has needed them.
+    ring: OnceLock<Vec<NodeId>>,
     links: Vec<Link>,
     /// Ends of maintenance windows.
     maintenance: BTreeMap<NodeId, Instant>,
@@ -293,6 +295,15 @@ impl MemberList {
         self.member_ref(self.entries.at(index as usize)?)
     }
 
+    /// The ids of the active members, in order.
+    pub(in crate::node) fn ring(&self) -> &[NodeId] {
+        self.ring.get_or_init(|| {
+            let mut ids: Vec<_> = self.iter_active().map(|member| member.swim.identity.id).collect();
+            ids.sort_unstable();
+            ids
+        })
+    }
+
     /// `count` random active members, or all if there are fewer.
     pub(in crate::node) fn choose(&self, rng: &mut ChaCha12Rng, count: usize) -> Vec<Identity> {
         let chosen = draw(rng, self.active_count(), count);
@@ -406,6 +417,13 @@ impl MemberList {
     /// Adds an entry to `active`, or removes it from there.
     fn set_active(&mut self, index: usize, is_active: bool) {
         let Some(entry) = self.entries.at_mut(index) else { return };
+        if let Some(ring) = self.ring.get_mut() {
+            match (ring.binary_search(&entry.id()), is_active) {
+                (Err(at), true) => ring.insert(at, entry.id()),
+                (Ok(at), false) => _ = ring.remove(at),
+                _ => {}
+            }
+        }
         match (entry.active_index.get(), is_active) {
             (None, true) => {
                 entry.active_index = Index24::new(self.active.len());

@@ -33,7 +33,7 @@ use crate::node::suspects;
 use crate::node::time::{Instant, Now};
 use crate::record::spec::Slot;
 use crate::record::{Details, NodeId, NodeMeta, Status, Version};
-use crate::wire::packet::{META_NOTICE_BYTES_MAX, SECTION_HEADER_BYTES, Writer};
+use crate::wire::packet::{META_NOTICE_BYTES_MAX, SECTION_HEADER_BYTES, Section, Writer};
 use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Liveness, MEMBERS_MAX};
 use crate::wire::signed_meta::{Head, SignedMeta};
@@ -332,7 +332,7 @@ impl Members {
             parts.core.send(to, PacketKind::Metadata, writer);
             parts.spec.send(parts.core, to, &rest);
         }
-        self.metas.end_round(parts.core, now, parts.spec.broadcasts());
+        self.metas.end_round(parts.core, now, parts.spec.gossiped());
     }
 
     /// Adds queued broadcasts to a datagram, as many as fit: node metadata, then spec entries. Returns the
@@ -405,6 +405,17 @@ impl Members {
             }
         }
         writer.meta(small.iter()) + writer.meta_notices(&notices)
+    }
+
+    /// Handles the sections that refer to metadata, and ignores all others.
+    pub(in crate::node) fn handle_meta_section(&mut self, core: &mut Context, now: Now, sender: NodeId, section: Section<'_>) {
+        match section {
+            Section::MetaWanted(ids) => self.handle_meta_wanted(core, now, sender, &ids),
+            Section::MetaNotices(notices) => self.fetch_meta(core, now, sender, &notices),
+            Section::MetaReminders(reminders) => self.handle_reminders(core, sender, &reminders),
+            Section::Maintenance(windows) => self.shorten_maintenance(now, windows),
+            _ => {}
+        }
     }
 
     // ---- requests ------------------------------------------------------------------------------------------------

@@ -11,6 +11,8 @@
 //! | module | part |
 //! |---|---|
 //! | `store` | which entries are in force, and what clocks have to do with it (pure) |
+//! | `broadcast` | sends new entries over the tree, and repairs losses |
+//! | `gossip` | takes its place while a member lacks protocol 5 |
 //! | `anti_entropy` | comparison with another node |
 //! | `deletions` | when deletions are collected |
 //! | `handover` | how new nodes get the deletions |
@@ -19,7 +21,9 @@
 
 mod anti_entropy;
 pub(in crate::node) mod ca_rotation;
+mod broadcast;
 mod deletions;
+mod gossip;
 mod handover;
 mod replaced;
 pub(in crate::node) mod store;
@@ -31,6 +35,8 @@ use std::time::Duration;
 
 pub(super) use self::anti_entropy::Received;
 use self::anti_entropy::ReceivedSpecs;
+use self::broadcast::Broadcasts;
+pub(super) use self::broadcast::News;
 use self::deletions::{Collection, are_left_out};
 use self::handover::Handover;
 use self::replaced::Replaced;
@@ -38,10 +44,8 @@ use self::store::{EntryChange, Outcome, SPECS_MAX, SpecStore, StoredSpec};
 use super::cause::Cause;
 use super::config::Config;
 use super::context::{Context, RpcPurpose};
-use super::counters::PacketKind;
 use super::events::{Effect, Event, LoadedSpec, Peer};
 use super::members::broadcast_queue::BroadcastQueue;
-use super::members::member::Identity;
 use super::members::member_list::MemberList;
 use super::members::stored_meta::StoredMeta;
 use super::mutants::Mutant;
@@ -53,7 +57,6 @@ use crate::record::spec::{
 };
 use crate::record::{ClusterId, NodeId, RecordError, Role};
 use crate::wire::certificate::{Anchors, Certified, Credential};
-use crate::wire::packet::Writer;
 use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Reply, Request};
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
@@ -62,8 +65,6 @@ use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
 const SPECS_AT_ONCE: usize = 128;
 /// Entries that one start stores again, at most.
 const STORED_AGAIN_MAX: usize = 65_536;
-/// Datagrams with spec entries to one node in one round of broadcasts.
-const DATAGRAMS_AT_ONCE: usize = 4;
 /// Time-out of an RPC.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -144,8 +145,8 @@ pub(super) enum Arrival {
     Deleted(SignedSpec),
     /// The entry is known, and now has a signature under a later CA.
     Resigned,
-    /// It is stored.
-    New(Slot, Outcome),
+    /// It is stored, in the slot with this hash.
+    New(u64, Outcome),
 }
 
 /// An entry that was refused.
@@ -172,7 +173,8 @@ pub(super) struct Spec {
     handover: Handover,
     /// Deleted values that have come back to this worker, by slot. A manager has to see them.
     returned: BTreeMap<u64, SignedSpec>,
-    broadcasts: BroadcastQueue<Slot>,
+    broadcasts: Broadcasts,
+    gossip: BroadcastQueue<Slot>,
     /// The time of the last entry that this node has made.
     last_made: Hlc,
 }
@@ -192,7 +194,8 @@ impl Spec {
             collection: Collection::default(),
             handover: Handover::default(),
             returned: BTreeMap::new(),
-            broadcasts: BroadcastQueue::default(),
+            broadcasts: Broadcasts::new(),
+            gossip: BroadcastQueue::default(),
             last_made: Hlc::default(),
         }
     }
@@ -298,68 +301,10 @@ impl Spec {
 
     /// Whether this node has all of these versions, or later ones, on its disk.
     pub(super) fn has_stored(&self, core: &Context, versions: &[SpecVersion]) -> bool {
-        let has_all = versions.iter().all(|SpecVersion { slot, timestamp, .. }| {
-            let is_held = self.store.by_hash(*slot).is_some_and(|held| held.spec.timestamp >= *timestamp);
-            let is_collected = || self.store.collected(*slot).is_some_and(|deleted_at| deleted_at >= timestamp.at);
-            (is_held || is_collected()) && !self.unstored.contains_key(slot)
-        });
+        let has_all = versions
+            .iter()
+            .all(|SpecVersion { slot, timestamp, .. }| self.store.knows(*slot, *timestamp) && !self.unstored.contains_key(slot));
         has_all || core.config.has(Mutant::FalseAcks)
-    }
-
-    // ---- broadcasts ----------------------------------------------------------------------------------------------
-
-    /// Number of queued broadcasts.
-    pub(super) fn broadcasts(&self) -> usize {
-        self.broadcasts.len()
-    }
-
-    /// Broadcasts the entry in a slot, if there still is one. Returns whether there is.
-    pub(super) fn broadcast(&mut self, core: &Context, slot: Slot, cluster_size: usize) -> bool {
-        let is_sent = self.store.in_slot(&slot).is_some() && !core.config.has(Mutant::NoSpecBroadcast);
-        if is_sent {
-            self.broadcasts.add(slot, cluster_size, true);
-        }
-        is_sent
-    }
-
-    /// Adds queued entries to a datagram, as many as fit. Returns the others of this round.
-    pub(super) fn piggyback(&mut self, writer: &mut Writer) -> Vec<Slot> {
-        let mut slots: Vec<_> = self.broadcasts.next().take(SPECS_AT_ONCE).cloned().collect();
-        let written = self.write(writer, &slots);
-        slots.split_off(written)
-    }
-
-    fn write(&mut self, writer: &mut Writer, slots: &[Slot]) -> usize {
-        let entries = slots.iter().map_while(|slot| self.store.in_slot(slot)).map(|held| &*held.signed);
-        let written = writer.specs(entries);
-        self.broadcasts.sent_of(slots.get(..written).unwrap_or_default());
-        written
-    }
-
-    /// Sends the entry in a slot to a node.
-    pub(super) fn send_entry(&self, core: &mut Context, to: Identity, slot: &Slot) {
-        let mut writer = core.writer();
-        writer.specs(self.store.in_slot(slot).map(|held| &*held.signed).into_iter());
-        core.send(to, PacketKind::Specs, writer);
-    }
-
-    /// Sends entries that did not fit beside node metadata: in datagrams of their own, or over TLS if one is too large.
-    pub(super) fn send(&mut self, core: &mut Context, to: Identity, mut slots: &[Slot]) {
-        for _ in 1..DATAGRAMS_AT_ONCE {
-            if slots.is_empty() {
-                return;
-            }
-            let mut writer = core.writer();
-            let written = self.write(&mut writer, slots);
-            if written == 0 {
-                let entries = slots.iter().filter_map(|slot| self.store.in_slot(slot)).map(|held| &*held.signed);
-                push(core, to.addr, to.id, Batch::by_signer(entries));
-                self.broadcasts.sent_of(slots);
-                return;
-            }
-            core.send(to, PacketKind::Specs, writer);
-            slots = slots.get(written..).unwrap_or_default();
-        }
     }
 
     // ---- changes by operators ------------------------------------------------------------------------------------
@@ -538,13 +483,15 @@ impl Spec {
         }
         let held = self.resign_if_older(held);
         let (slot, signed) = (held.spec.slot(), Arc::clone(&held.signed));
-        self.replaced.note(slot_hash(&slot), self.store.in_slot(&slot));
+        let hash = held.version().slot;
+        self.broadcasts.note_certificate(signed.certificate());
+        self.replaced.note(hash, self.store.in_slot(&slot));
         let mut outcome = self.store.insert(held);
         self.undo_void_entries(core, &mut outcome);
         if !core.config.has(Mutant::SkipStore) {
-            self.store_entry(core, slot_hash(&slot), signed);
+            self.store_entry(core, hash, signed);
         }
-        Arrival::New(slot, outcome)
+        Arrival::New(hash, outcome)
     }
 
     /// Checks an entry: cheap checks first, signatures last. `None`: it is known. A refused entry is returned if it can be
@@ -590,7 +537,7 @@ impl Spec {
     pub(super) fn forget(&mut self, core: &mut Context, removed: Vec<(Slot, Option<Hlc>)>) {
         for (slot, deleted_at) in removed {
             let hash = slot_hash(&slot);
-            self.broadcasts.remove(&slot);
+            self.gossip.remove(&slot);
             self.unstored.remove(&hash);
             if deleted_at.is_none() {
                 self.compare_again(hash);

@@ -354,6 +354,12 @@ impl SpecStore {
         self.collected.get(&hash).copied()
     }
 
+    /// Whether the slot with this hash has an entry with this timestamp or a later one, or had it until a deletion was collected.
+    pub(in crate::node) fn knows(&self, hash: u64, timestamp: Timestamp) -> bool {
+        self.by_hash(hash).is_some_and(|held| held.spec.timestamp >= timestamp)
+            || self.collected(hash).is_some_and(|deleted_at| deleted_at >= timestamp.at)
+    }
+
     /// The entries in slots with hashes from `from` to `to` inclusive, in order of the hashes ([`slot_hash`]).
     pub(in crate::node) fn in_slots(&self, from: u64, to: u64) -> impl Iterator<Item = &StoredSpec> {
         self.entries.range(from..).take_while(move |(hash, _)| **hash <= to).map(|(_, stored)| stored)

@@ -26,6 +26,9 @@ pub(in crate::node) struct Rounds {
 impl Rounds {
     const USUAL: Self = Self { pause: Duration::from_millis(20), count: 3 };
 
+    /// For a rare change that operators wait for, such as a drain: from 4 ms on, for 2 s.
+    pub(in crate::node) const URGENT: Self = Self { pause: Duration::from_millis(4), count: 9 };
+
     /// Nine announcements by each member miss one member in 5,000, whom only anti-entropy would reach. So a loss leads to more rounds.
     pub(in crate::node) const fn after(was_lost: bool) -> Self {
         if was_lost { Self { count: 6, ..Self::USUAL } } else { Self::USUAL }

@@ -50,7 +50,7 @@ fn resigned_entry(manager: u8, ca: u8, at_ms: u64) -> SignedSpec {
 impl Harness {
     /// Node 1 receives an entry. Returns whether it was accepted as new.
     fn accepts(&mut self, signed: SignedSpec) -> bool {
-        self.node.handle_spec(NOW, signed, false)
+        self.node.handle_spec(NOW, signed, News::Old)
     }
 
     /// Node 1 gets a certificate of `ca`, and enough time to re-sign all entries.

@@ -21,7 +21,7 @@ impl Harness {
 
     /// Node 1 receives an entry. Returns the command that reports it as stored.
     fn receive_spec(&mut self, signed: &SignedSpec) -> Command {
-        assert!(self.node.handle_spec(NOW, signed.clone(), false));
+        assert!(self.node.handle_spec(NOW, signed.clone(), News::Old));
         self.spec_stored()
     }
 

@@ -39,7 +39,7 @@ fn joining_node_lists_each_spec_entry_once() {
     let credential = manager_credential(2);
     let mut harness = Harness::new();
     for n in 0..COUNT {
-        assert!(harness.node.handle_spec(NOW, label_entry(&credential, n as u64), false));
+        assert!(harness.node.handle_spec(NOW, label_entry(&credential, n as u64), News::Old));
     }
     let mut joining = Harness::new();
     let sent: usize = run_anti_entropy(&mut joining, &mut harness).into_iter().sum();
@@ -77,7 +77,7 @@ fn one_difference_among_many_entries_costs_one_bucket() {
     }
     let [one, other] = &mut nodes;
     let missing = sign_spec(&credential, Hlc::from_ms(NOW.unix_ms + 1), Subject::Node(id(3)), label(7_000));
-    assert!(other.node.handle_spec(NOW, missing, false));
+    assert!(other.node.handle_spec(NOW, missing, News::Old));
     let sizes = run_anti_entropy(one, other);
     assert!(sizes.len() == 2 && sizes.iter().sum::<usize>() < 8_000, "{sizes:?}");
     assert_eq!(one.node.spec.digest(Protocol::LATEST), other.node.spec.digest(Protocol::LATEST));
@@ -91,8 +91,8 @@ fn entry_whose_successor_is_void_comes_back_before_the_comparison_ends() {
     let demotion = sign(&second, 2, 3, SpecValue::Role(Role::Worker));
     let active = sign(&third, 3, 4, SpecValue::Availability(Availability::Active));
     let (mut one, mut other) = (Harness::new(), Harness::new());
-    assert!([drain, demotion].into_iter().all(|entry| one.node.handle_spec(NOW, entry, false)));
-    assert!(other.node.handle_spec(NOW, active, false));
+    assert!([drain, demotion].into_iter().all(|entry| one.node.handle_spec(NOW, entry, News::Old)));
+    assert!(other.node.handle_spec(NOW, active, News::Old));
     run_anti_entropy(&mut other, &mut one);
     assert_eq!(other.node.spec.store().node_spec(id(4)).availability(), Some(Availability::Drain));
     assert_eq!(one.node.spec.digest(Protocol::OLDEST), other.node.spec.digest(Protocol::OLDEST));
@@ -107,11 +107,11 @@ fn change_of_a_manager_whose_demotion_arrives_later_gives_way_to_the_last_valid_
     let mut harness = Harness::new();
     let changes = [sign(&third, 4, 4, zone(Some("void"))), sign(&third, 5, 4, zone(None))];
     for entry in [sign(&second, 1, 4, zone(Some("a"))), valid.clone()].into_iter().chain(changes) {
-        assert!(harness.node.handle_spec(NOW, entry, false));
+        assert!(harness.node.handle_spec(NOW, entry, News::Old));
     }
     while harness.node.poll_effect().is_some() {}
 
-    assert!(harness.node.handle_spec(NOW, sign(&second, 3, 3, SpecValue::Role(Role::Worker)), false));
+    assert!(harness.node.handle_spec(NOW, sign(&second, 3, 3, SpecValue::Role(Role::Worker)), News::Old));
     let (mut seen, mut on_disk) = (Vec::new(), None);
     while let Some(effect) = harness.node.poll_effect() {
         match effect {
@@ -133,12 +133,12 @@ fn value_whose_deletion_was_collected_does_not_return_for_a_void_change() {
     let mut harness = Harness::new();
     let later = sign(&second, 3, 5, zone(Some("other")));
     for entry in [sign(&second, 1, 4, zone(Some("a"))), sign(&second, 2, 4, zone(None)), later] {
-        assert!(harness.node.handle_spec(NOW, entry, false));
+        assert!(harness.node.handle_spec(NOW, entry, News::Old));
     }
     let deletions: Vec<_> = harness.node.spec.store().deletions().collect();
     assert_eq!(harness.node.spec.store_mut().collect(&deletions).0.removed.len(), 1);
     for entry in [sign(&third, 5, 4, zone(Some("void"))), sign(&second, 4, 3, SpecValue::Role(Role::Worker))] {
-        assert!(harness.node.handle_spec(NOW, entry, false));
+        assert!(harness.node.handle_spec(NOW, entry, News::Old));
     }
     assert!(harness.node.spec.store().node_spec(id(4)).labels.is_empty());
 }
@@ -149,7 +149,7 @@ fn anti_entropy_exchanges_spec_entries_in_both_directions() {
     let (mut one, mut other) = (Harness::new(), Harness::new());
     for n in 0..600 {
         let harness = if n % 2 == 0 { &mut one } else { &mut other };
-        assert!(harness.node.handle_spec(NOW, label_entry(&credential, n), false));
+        assert!(harness.node.handle_spec(NOW, label_entry(&credential, n), News::Old));
     }
     run_anti_entropy(&mut other, &mut one);
     assert_eq!((one.node.spec_count(), other.node.spec_count()), (600, 600));
@@ -182,7 +182,7 @@ fn second_comparison_begins_only_when_the_first_has_ended_or_stalled() {
     let credential = manager_credential(2);
     let (mut joining, mut member) = (Harness::new(), Harness::new());
     for n in 0..200 {
-        assert!(member.node.handle_spec(NOW, label_entry(&credential, n), false));
+        assert!(member.node.handle_spec(NOW, label_entry(&credential, n), News::Old));
     }
     let to = Peer { id: id(2), role: Role::Manager };
     let mut begins_at = |now: Now| {

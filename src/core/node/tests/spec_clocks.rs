@@ -50,7 +50,7 @@ fn spec_entry_older_than_its_signers_certificate_is_in_force() {
     let signed = harness.change_spec(NOW.unix_ms - 86_400_000, drain_change(2)).unwrap();
     assert!(harness.is_in_force(&signed));
     let mut other = Harness::new();
-    assert!(other.node.handle_spec(NOW, signed.clone(), false));
+    assert!(other.node.handle_spec(NOW, signed.clone(), News::Old));
     assert!(other.is_in_force(&signed));
 }
 
@@ -60,7 +60,7 @@ fn spec_entry_superseded_before_it_is_stored_is_reported_as_superseded() {
     let signed = harness.node.handle_spec_changes(NOW, vec![drain_change(2)]).unwrap();
     let active = SpecValue::Availability(Availability::Active);
     let later = sign_spec(&manager_credential(3), Hlc::from_ms(NOW.unix_ms + 1), Subject::Node(id(2)), active);
-    assert!(harness.node.handle_spec(NOW, later.clone(), false));
+    assert!(harness.node.handle_spec(NOW, later.clone(), News::Old));
     drain(&mut harness.node);
     harness.node.handle_command(NOW, Command::OwnSpecsStored(signed.clone()));
     let superseded = harness.node.first_superseded(&signed).unwrap();
@@ -81,7 +81,7 @@ fn spec_entry_with_the_last_timestamp_blocks_changes_until_its_signer_is_removed
     harness.receive_update(identity(3), 0, Liveness::Alive);
     let pause = SpecValue::Availability(Availability::Pause);
     let last = sign_spec(&manager_credential(3), Hlc::from_bits(u64::MAX), Subject::Node(id(2)), pause);
-    assert!(harness.node.handle_spec(NOW, last, false));
+    assert!(harness.node.handle_spec(NOW, last, News::Old));
     assert_eq!(harness.change_spec(NOW.unix_ms, drain_change(2)).unwrap_err(), SpecChangeError::Blocked(id(3)));
     harness.change_spec(NOW.unix_ms, drain_change(1)).unwrap();
     harness.change_spec(NOW.unix_ms, SpecChange { value: SpecValue::Removed, ..drain_change(3) }).unwrap();
@@ -97,7 +97,7 @@ fn role_of_a_manager_that_all_have_forgotten_can_be_changed() {
     assert!(matches!(refused, SpecChangeError::Unknown(node) if node == id(9)), "{refused}");
     let promotion = SpecValue::Role(Role::Manager);
     let promotion = sign_spec(&manager_credential(3), Hlc::from_ms(NOW.unix_ms), Subject::Node(id(9)), promotion);
-    assert!(harness.node.handle_spec(NOW, promotion, false));
+    assert!(harness.node.handle_spec(NOW, promotion, News::Old));
     let demotion = harness.change_spec(after(1).unix_ms, role(Role::Worker)).unwrap();
     assert!(harness.is_in_force(&demotion));
 }

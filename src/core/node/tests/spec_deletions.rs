@@ -17,7 +17,7 @@ fn later_entry() -> SignedSpec {
 }
 
 fn receive_all(harness: &mut Harness, specs: impl IntoIterator<Item = SignedSpec>) {
-    specs.into_iter().for_each(|spec| _ = harness.node.handle_spec(NOW, spec, false));
+    specs.into_iter().for_each(|spec| _ = harness.node.handle_spec(NOW, spec, News::Old));
     for effect in drain(&mut harness.node) {
         if let Effect::StoreSpec { slot, spec } = effect {
             harness.node.handle_command(NOW, Command::SpecStored { slot, spec });
@@ -76,7 +76,7 @@ fn latest_entry_of_all_managers_stays_even_if_it_is_a_deletion() {
 fn manager_deletes_a_value_again_that_comes_back_after_its_deletion_was_collected() {
     let mut harness = after_round(Protocol::SPOKEN, &[2]);
     drain(&mut harness.node);
-    assert!(!harness.node.handle_spec(NOW, register(2, 1, Some("old")), true));
+    assert!(!harness.node.handle_spec(NOW, register(2, 1, Some("old")), News::Heard));
     let again = drain(&mut harness.node).into_iter().find_map(|effect| match effect {
         Effect::StoreSpec { spec, .. } => Some(spec),
         _ => None,

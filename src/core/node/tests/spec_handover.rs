@@ -75,7 +75,7 @@ fn all_deletions_arrive_in_pieces_and_are_not_broadcast() {
     let mut source = Harness::new().node;
     let collected: Vec<_> = (0..5_000).map(|n| (n << 45, at(n))).collect();
     source.spec.store_mut().load_collected(collected.clone());
-    (0..300).for_each(|n| assert!(source.handle_spec(NOW, register(&n.to_string(), n, None), false)));
+    (0..300).for_each(|n| assert!(source.handle_spec(NOW, register(&n.to_string(), n, None), News::Old)));
     let mut node = with_managers(Role::Worker, &[3]);
     assert!(fetch_all(&mut node, &mut source).len() > 3);
     assert_eq!(Vec::from_iter(node.spec.store().collected_from(0)), collected);
@@ -118,15 +118,15 @@ fn collected_deletions_count_only_from_a_manager_and_are_stored() {
     assert_eq!(changed_at(&node, "x"), None);
     let effects = answer(&mut node, manager(3), &[("x", at(2))]);
     assert!(matches!(effects[..], [Effect::DeleteSpec { deleted_at, .. }] if deleted_at == Some(at(2))), "{effects:?}");
-    assert!(!node.handle_spec(NOW, register("x", 1, Some("old")), false));
-    assert!(node.handle_spec(NOW, register("x", 3, Some("new")), false));
+    assert!(!node.handle_spec(NOW, register("x", 1, Some("old")), News::Old));
+    assert!(node.handle_spec(NOW, register("x", 3, Some("new")), News::Old));
 }
 
 #[test]
 fn collected_deletion_of_a_manager_replaces_only_earlier_deletions() {
     let mut node = with_managers(Role::Worker, &[3]);
     for spec in [register("value", 1, Some("1")), register("earlier", 1, None), register("later", 9, None)] {
-        assert!(node.handle_spec(NOW, spec, false));
+        assert!(node.handle_spec(NOW, spec, News::Old));
     }
     let (names, beyond) = (["value", "earlier", "later", "false-date"], Hlc::from_ms(CLOCK_MS_MAX + 1));
     answer(&mut node, manager(3), &Vec::from_iter(names.into_iter().zip([at(5), at(5), at(5), beyond])));
@@ -138,7 +138,7 @@ fn earlier_deletion_does_not_replace_a_collected_one() {
     let mut node = with_managers(Role::Worker, &[3]);
     answer(&mut node, manager(3), &[("x", at(5))]);
     for spec in [register("x", 1, None), register("x", 3, Some("old"))] {
-        assert!(!node.handle_spec(NOW, spec, false));
+        assert!(!node.handle_spec(NOW, spec, News::Old));
     }
 }
 
@@ -147,7 +147,7 @@ fn worker_shows_a_manager_the_deleted_value_that_has_come_back() {
     let mut node = with_managers(Role::Worker, &[3]);
     answer(&mut node, manager(3), &[("x", at(2))]);
     let old = register("x", 1, Some("old"));
-    node.handle_spec(NOW, old.clone(), true);
+    node.handle_spec(NOW, old.clone(), News::Heard);
     assert!(node.core.timers.due(Alarm::ReturnedValues).is_some());
     node.handle_alarm(NOW, Alarm::ReturnedValues);
     let push = Request::PushSpecs { specs: Batch::by_signer([&old].into_iter()) }.to_bytes();
