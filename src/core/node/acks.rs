@@ -4,7 +4,7 @@
 //! reached over TCP only are asked over TLS. A member that goes down, leaves or is removed meanwhile no longer counts,
 //! nor does a member that is not attached to the network of the endpoints.
 //!
-//! A node acknowledges a spec entry when it is on its disk. Endpoints of other nodes are held in memory only, so a node
+//! A node acknowledges a spec entry when it is on its disk, also if the question has come earlier. Endpoints of other nodes are held in memory only, so a node
 //! acknowledges them as soon as it has them, and a program on it that reports so has applied them
 //! ([`Command::Applied`](super::Command::Applied)). That also holds for the node that asks.
 //!
@@ -21,7 +21,8 @@ use super::members::member::Identity;
 use super::members::member_list::MemberList;
 use super::mutants::Mutant;
 use super::parts::Parts;
-use super::time::Now;
+use super::spec::Spec;
+use super::time::{Instant, Now};
 use super::timer_table::Alarm;
 use crate::record::NodeId;
 use crate::wire::endpoint_delta::{EndpointAck, EndpointRequest, Scope, VersionRef};
@@ -35,7 +36,7 @@ pub const WAITS_MAX: usize = 64;
 const ASKED_AT_ONCE: usize = 128;
 /// Time between two rounds while some members have not been asked yet.
 const ROUND: Duration = Duration::from_millis(20);
-/// Time before the first round. The change is on its way.
+/// Time before the first round about endpoints, which are on their way, and before the second round about spec entries.
 const FIRST: Duration = Duration::from_millis(5);
 /// Longest time between two rounds when all members have been asked. It starts with [`FIRST`] and doubles.
 const RETRY_MAX: Duration = Duration::from_millis(320);
@@ -46,6 +47,8 @@ const DELETIONS_AFTER: Duration = FIRST.saturating_mul(8);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a report of [`Command::Applied`](super::Command::Applied) counts.
 pub const APPLIED_REPORT_TTL: Duration = Duration::from_secs(60);
+/// Questions of other members that wait for the disk, at most. Further ones are asked again.
+const OWED_MAX: usize = 256;
 /// Spec entries in one datagram, at most. A question about more goes over TLS.
 const SPECS_MAX: usize = 24;
 
@@ -68,10 +71,21 @@ struct Wait {
     retry: Duration,
 }
 
+/// The question of another member about entries that are not on the disk yet.
+#[derive(Debug)]
+struct Owed {
+    /// A later process of the member uses the same nonces.
+    to: Identity,
+    versions: Vec<SpecVersion>,
+    /// The member has asked again by then, if it still waits.
+    until: Instant,
+}
+
 /// Open questions by nonce.
 #[derive(Debug, Default)]
 pub(super) struct Acks {
     waits: BTreeMap<u32, Wait>,
+    owed: BTreeMap<(NodeId, u32), Owed>,
 }
 
 /// Members whose answer counts.
@@ -143,9 +157,12 @@ impl Acks {
         if matches!(subject, AckSubject::Endpoints(_)) && endpoints.is_applied_reported() {
             pending.insert(core.me.id);
         }
-        let wait = Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry: FIRST };
-        self.waits.insert(nonce, wait);
-        core.timers.set(now.mono + FIRST, Alarm::Acks(nonce));
+        let (first, retry) = match subject {
+            AckSubject::Specs(_) => (Duration::ZERO, FIRST / 2),
+            AckSubject::Endpoints(_) => (FIRST, FIRST),
+        };
+        self.waits.insert(nonce, Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry });
+        core.timers.set(now.mono + first, Alarm::Acks(nonce));
         Some(nonce)
     }
 
@@ -236,19 +253,34 @@ impl Acks {
         &mut self,
         parts: &mut Parts<'_>,
         members: &MemberList,
+        now: Now,
         sender: NodeId,
-        message: &SpecAck,
+        message: SpecAck,
     ) {
         match message {
             SpecAck::Request { nonce, versions } => {
-                if parts.spec.has_stored(parts.core, versions)
-                    && let Some(to) = members.identity(sender)
-                {
-                    send_spec_ack(parts.core, to, &SpecAck::Ack { nonce: *nonce });
+                let Some(to) = members.identity(sender) else { return };
+                if parts.spec.has_stored(parts.core, &versions) {
+                    return send_spec_ack(parts.core, to, &SpecAck::Ack { nonce });
+                }
+                self.owed.retain(|_, owed| now.mono < owed.until);
+                if self.owed.len() < OWED_MAX {
+                    self.owed.insert((sender, nonce), Owed { to, versions, until: now.mono + RETRY_MAX });
                 }
             }
-            SpecAck::Ack { nonce } => self.acked(parts, members, sender, *nonce),
+            SpecAck::Ack { nonce } => self.acked(parts, members, sender, nonce),
         }
+    }
+
+    /// The entry in a slot is on the disk: answers the questions that have waited for it.
+    pub(super) fn spec_stored(&mut self, core: &mut Context, members: &MemberList, spec: &Spec, slot: u64) {
+        self.owed.retain(|(id, nonce), Owed { to, versions, .. }| {
+            let is_due = versions.iter().any(|version| version.slot == slot) && spec.has_stored(core, versions);
+            if is_due && members.identity(*id) == Some(*to) {
+                send_spec_ack(core, *to, &SpecAck::Ack { nonce: *nonce });
+            }
+            !is_due
+        });
     }
 
     /// A question about a version of an endpoint table, or an answer.

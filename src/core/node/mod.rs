@@ -102,8 +102,8 @@ use self::parts::Parts;
 use self::reachability::Reachability;
 use self::session_key::SessionKeys;
 use self::signer::Signer;
-use self::spec::{News, Spec};
 pub use self::spec::ca_rotation::{Authorities, CaChange};
+use self::spec::{News, Spec};
 pub use self::spec::{SpecChange, SpecChangeError, Superseded};
 pub use self::spec_refused::SpecRefused;
 use self::sync_backoff::SYNC_INTERVAL_MIN;
@@ -293,7 +293,7 @@ impl Node {
                 return Ok((!is_question).then_some(PacketKind::Endpoints));
             }
             Section::SpecAck(message) => {
-                acks.handle_spec_ack(parts, members.list(), sender, &message);
+                acks.handle_spec_ack(parts, members.list(), now, sender, message);
                 PacketKind::Acks
             }
             Section::EndpointAck(message) => {
@@ -443,7 +443,10 @@ impl Node {
             }
             // The member has gone back to an earlier version, and its new metadata is on its way.
             Ok((_, Some(Reply::Refused(_))))
-                if matches!(purpose, RpcPurpose::FetchDeletions(..) | RpcPurpose::CompareMembers(_) | RpcPurpose::FetchSpecs(_)) =>
+                if matches!(
+                    purpose,
+                    RpcPurpose::FetchDeletions(..) | RpcPurpose::CompareMembers(_) | RpcPurpose::FetchSpecs(_)
+                ) =>
             {
                 self.handle_failed_rpc(now, purpose);
             }

@@ -53,7 +53,9 @@ impl Node {
     /// Handles entries that have come without their certificates.
     pub(super) fn handle_spec_broadcasts(&mut self, now: Now, sender: NodeId, broadcasts: Vec<SpecBroadcast>) {
         for broadcast in broadcasts {
-            if let Some(signed) = self.spec.handle_broadcast(&mut self.core, self.members.list(), now, sender, broadcast) {
+            if let Some(signed) =
+                self.spec.handle_broadcast(&mut self.core, self.members.list(), now, sender, broadcast)
+            {
                 self.handle_spec(now, signed, News::Heard);
             }
         }
@@ -117,6 +119,7 @@ impl Node {
     /// An entry is on the disk.
     pub(super) fn spec_stored(&mut self, now: Now, slot: u64, spec: &Arc<SignedSpec>) {
         self.spec.stored(slot, spec);
+        self.acks.spec_stored(&mut self.core, self.members.list(), &self.spec, slot);
         if is_ca_slot(slot) {
             self.announce_cas(now, None);
         }

@@ -408,7 +408,13 @@ impl Members {
     }
 
     /// Handles the sections that refer to metadata, and ignores all others.
-    pub(in crate::node) fn handle_meta_section(&mut self, core: &mut Context, now: Now, sender: NodeId, section: Section<'_>) {
+    pub(in crate::node) fn handle_meta_section(
+        &mut self,
+        core: &mut Context,
+        now: Now,
+        sender: NodeId,
+        section: Section<'_>,
+    ) {
         match section {
             Section::MetaWanted(ids) => self.handle_meta_wanted(core, now, sender, &ids),
             Section::MetaNotices(notices) => self.fetch_meta(core, now, sender, &notices),

@@ -175,7 +175,13 @@ impl Spec {
     }
 
     /// Sends queued entries, as far as the budget goes. `lowest` is the latest protocol that all members know.
-    pub(in crate::node) fn send_broadcasts(&mut self, core: &mut Context, members: &MemberList, now: Now, lowest: Protocol) {
+    pub(in crate::node) fn send_broadcasts(
+        &mut self,
+        core: &mut Context,
+        members: &MemberList,
+        now: Now,
+        lowest: Protocol,
+    ) {
         for (slot, news, rounds) in std::mem::take(&mut self.broadcasts.news) {
             if lowest < PROTOCOL {
                 self.gossip(slot, members.active_count() + 1);
@@ -268,7 +274,8 @@ impl Spec {
     /// Asks for missing entries that are due.
     pub(in crate::node) fn send_want(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         let wants = &mut self.broadcasts.wants;
-        for (id, Wanted { by_datagram, over_tls }) in wants.take_due(core, now, |slot, at| !self.store.knows(slot, at)) {
+        for (id, Wanted { by_datagram, over_tls }) in wants.take_due(core, now, |slot, at| !self.store.knows(slot, at))
+        {
             let Some(to) = receiver(members, id) else {
                 wants.fetch_ended(core, now, id);
                 continue;

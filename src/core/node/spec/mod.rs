@@ -20,8 +20,8 @@
 //! | `ca_rotation` | trusted CAs, and signatures under a new one |
 
 mod anti_entropy;
-pub(in crate::node) mod ca_rotation;
 mod broadcast;
+pub(in crate::node) mod ca_rotation;
 mod deletions;
 mod gossip;
 mod handover;
@@ -301,9 +301,9 @@ impl Spec {
 
     /// Whether this node has all of these versions, or later ones, on its disk.
     pub(super) fn has_stored(&self, core: &Context, versions: &[SpecVersion]) -> bool {
-        let has_all = versions
-            .iter()
-            .all(|SpecVersion { slot, timestamp, .. }| self.store.knows(*slot, *timestamp) && !self.unstored.contains_key(slot));
+        let has_all = versions.iter().all(|SpecVersion { slot, timestamp, .. }| {
+            self.store.knows(*slot, *timestamp) && !self.unstored.contains_key(slot)
+        });
         has_all || core.config.has(Mutant::FalseAcks)
     }
 

@@ -67,3 +67,15 @@ fn overwritten_spec_entry_is_acknowledged_once_it_is_stored_again() {
     harness.node.handle_command(NOW, stored_again);
     assert!(harness.acknowledges(&later));
 }
+
+#[test]
+fn early_question_is_answered_when_the_disk_has_the_entry() {
+    let mut harness = Harness::new();
+    let (entry, later) = (drain_entry(1), drain_entry(2));
+    assert!(!harness.acknowledges(&later));
+    for (signed, answers) in [(entry, 0), (later, 1), (drain_entry(3), 0)] {
+        let stored = harness.receive_spec(&signed);
+        harness.node.handle_command(NOW, stored);
+        assert_eq!(datagram_count(&drain(&mut harness.node)), answers);
+    }
+}
