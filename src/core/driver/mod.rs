@@ -271,6 +271,9 @@ impl<R: Requesters> Driver<R> {
             Effect::Rpc { id, to, peer, request, timeout } => {
                 self.send(now, Outgoing::Request { id, to, peer, request, timeout });
             }
+            Effect::StoreSpec { slot, spec } if self.queue.keep_spec(slot, &spec) => {
+                self.steps.push_front(Step::Command(Command::SpecStored { slot, spec }));
+            }
             Effect::StoreSpec { slot, spec } => self.queue.store_spec(slot, InSlot::Entry(spec)),
             Effect::DeleteSpec { slot, deleted_at } => {
                 self.queue.store_spec(slot, deleted_at.map_or(InSlot::Nothing, InSlot::Deleted));

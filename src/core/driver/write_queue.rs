@@ -79,6 +79,8 @@ pub(super) struct WriteQueue<R: Requesters> {
     waiting: Changes<R>,
     /// What the caller is storing.
     storing: Option<Changes<R>>,
+    /// The own spec entries of the last batch, by slot, until the next batch begins.
+    just_stored: BTreeMap<u64, SignedSpec>,
     /// The time of the next attempt, if the last one has failed.
     retry: Option<Instant>,
     /// Until when the disk counts as failing.
@@ -89,12 +91,28 @@ pub(super) struct WriteQueue<R: Requesters> {
 
 impl<R: Requesters> WriteQueue<R> {
     pub(super) const fn new() -> Self {
-        Self { waiting: Changes::new(), storing: None, retry: None, failing_until: None, is_announced: false }
+        Self {
+            waiting: Changes::new(),
+            storing: None,
+            just_stored: BTreeMap::new(),
+            retry: None,
+            failing_until: None,
+            is_announced: false,
+        }
     }
 
     /// Stores another node's spec entry in `slot`, or deletes the one in it.
     pub(super) fn store_spec(&mut self, slot: u64, new: InSlot<Arc<SignedSpec>>) {
         self.waiting.specs.insert(slot, new);
+    }
+
+    /// The node wants `spec` in `slot`. Returns whether the last batch has put it there: then nothing else has to follow it.
+    pub(super) fn keep_spec(&mut self, slot: u64, spec: &SignedSpec) -> bool {
+        let is_stored = self.just_stored.get(&slot) == Some(spec);
+        if is_stored {
+            self.waiting.specs.remove(&slot);
+        }
+        is_stored
     }
 
     /// Stores own spec entries. Gives them back if too many wait.
@@ -158,6 +176,7 @@ impl<R: Requesters> WriteQueue<R> {
         if self.storing.is_some() || !is_due {
             return None;
         }
+        self.just_stored.clear();
         let changes = std::mem::replace(&mut self.waiting, Changes::new());
         Some(self.storing.insert(changes).batch())
     }
@@ -171,7 +190,10 @@ impl<R: Requesters> WriteQueue<R> {
     /// The batch is on the disk.
     pub(super) fn succeeded(&mut self) -> Changes<R> {
         self.retry = None;
-        self.storing.take().unwrap_or(Changes::new())
+        let stored = self.storing.take().unwrap_or(Changes::new());
+        let own = stored.own_specs.iter().flat_map(|pending| &pending.specs);
+        self.just_stored = own.filter_map(|spec| Some((spec.slot()?, spec.clone()))).collect();
+        stored
     }
 
     /// The disk has refused the batch. Returns what is lost. Spec entries of other nodes are written again.
