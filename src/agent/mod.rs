@@ -154,6 +154,7 @@ impl RunError {
 /// File descriptors that the daemon may need: for incoming connections, for as many outgoing ones, and for files and
 /// sockets.
 const DESCRIPTORS_MAX: usize = 2 * rpc_server::CONNECTIONS_MAX
+    + 2 * net::kept::KEPT_MAX
     + 2 * http::API_CONNECTIONS_MAX
     + http::METRICS_CONNECTIONS_MAX
     + dns::CONNECTIONS_MAX

@@ -171,7 +171,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("blocking", &[]),
     ("time", &[]),
     ("logging", &["mutex"]),
-    ("net", &["time"]),
+    ("net", &["mutex", "time"]),
     ("config", &["logging", "net"]),
     ("metrics", &[]),
     ("storage", &["blocking", "metrics", "mutex", "net"]),

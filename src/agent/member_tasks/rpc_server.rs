@@ -1,31 +1,32 @@
 //! The TCP server between nodes: accepts connections within limits, and passes requests on.
 //!
 //! RPCs of members go to the protocol task; join, renewal and manager requests go to `security::join`; calls to programs go to
-//! `programs::calls`.
+//! `programs::calls`. The connection of an RPC stays for further RPCs, as `net::kept` describes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::iter;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use gossipd_core::node::Node;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 use crate::agent::net::addresses::SharedAddresses;
-use crate::agent::net::tcp::{Request, Topic};
+use crate::agent::net::kept::{KEPT_MAX, LIFETIME, Revocations};
+use crate::agent::net::tcp::{Request, StreamError, Topic};
 use crate::agent::programs::calls;
 use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::security::standing::Surroundings;
 use crate::agent::security::{Trust, join};
 
-/// Open connections. Each needs about 30 KB during its handshake.
+/// Open connections, without those that are kept. Each needs about 30 KB during its handshake.
 pub(in crate::agent) const CONNECTIONS_MAX: usize = 512;
 /// Open connections from one host, so that a single host cannot use up [`CONNECTIONS_MAX`].
 const CONNECTIONS_PER_HOST_MAX: usize = 64;
@@ -61,7 +62,7 @@ pub(in crate::agent) async fn serve(
 ) {
     let Ok(datagram_bytes) = service.core.query(Node::datagram_bytes_max).await else { return };
     limit_segments(&listener, datagram_bytes);
-    let open = Arc::default();
+    let (open, kept) = (Arc::default(), Arc::new(Semaphore::new(KEPT_MAX)));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -95,14 +96,23 @@ pub(in crate::agent) async fn serve(
                 metrics::connection("limited");
                 continue;
             };
-            let service = Arc::clone(&service);
+            let (service, kept) = (Arc::clone(&service), Arc::clone(&kept));
             connections.spawn(async move {
-                let result = tokio::select! {
+                let (configs, rights) = (service.trust.watch_configs(), service.core.rights.clone());
+                let revocations = Revocations { configs, rights }.following();
+                let handled = tokio::select! {
                     biased;
-                    _ = &mut slot.evicted => "limited",
-                    is_served = handle(tcp, from, &service) => if is_served { "served" } else { "failed" },
+                    _ = &mut slot.evicted => return metrics::connection("limited"),
+                    handled = handle(tcp, from, &service) => handled,
                 };
-                metrics::connection(result);
+                metrics::connection(if matches!(handled, Handled::Failed) { "failed" } else { "served" });
+                if let Handled::Open(mut request) = handled {
+                    if let Ok(_permit) = kept.try_acquire() {
+                        drop(slot);
+                        serve_further(&mut request, from, &service.core, revocations).await;
+                    }
+                    request.close().await;
+                }
             });
         }
     }
@@ -217,41 +227,80 @@ impl Drop for Slot {
     }
 }
 
-/// Answers the request of one connection. Returns whether that succeeded.
-async fn handle(tcp: TcpStream, from: SocketAddr, service: &Service) -> bool {
+/// What has become of the first request of a connection.
+enum Handled {
+    Failed,
+    Closed,
+    /// It was an RPC, and further RPCs may follow.
+    Open(Box<Request>),
+}
+
+/// Answers the first request of a connection.
+async fn handle(tcp: TcpStream, from: SocketAddr, service: &Service) -> Handled {
     let config = Arc::clone(&service.trust.configs().server);
     let mut request = match Request::read(tcp, config).await {
         Ok(request) => request,
         Err(error) => {
             tracing::debug!(%from, %error, "connection refused");
-            return false;
+            return Handled::Failed;
         }
     };
-    let reply = match (request.topic, request.peer) {
-        (Topic::Join, peer) => {
+    let is_served = match request.topic {
+        Topic::Join => {
             let advertise = lock(&service.addresses).advertise;
-            let Service { trust, core, surroundings, .. } = service;
-            join::answer(trust, core, surroundings, advertise, (peer, request.is_locked), &request.body).await
+            let (Service { trust, core, surroundings, .. }, client) = (service, (request.peer, request.is_locked));
+            let reply = join::answer(trust, core, surroundings, advertise, client, &request.body).await;
+            is_delivered(request.reply(&reply).await, from)
         }
-        (Topic::Rpc, Some(peer)) => match service.core.request(peer, std::mem::take(&mut request.body)).await {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(error)) => {
-                tracing::debug!(%from, peer = %peer.id, %error, "request refused");
-                return false;
-            }
-            Err(_) => return false,
-        },
-        (Topic::Call | Topic::TwoWayCall, _) => return calls::answer(&service.core, &service.calls, request).await,
-        (Topic::Rpc, None) => {
-            tracing::debug!(%from, "RPC without a member's certificate refused");
-            return false;
+        Topic::Rpc => {
+            let body = std::mem::take(&mut request.body);
+            let is_served = answer_rpc(&mut request, body, from, &service.core).await;
+            return if is_served { Handled::Open(Box::new(request)) } else { Handled::Failed };
         }
+        Topic::Call | Topic::TwoWayCall => calls::answer(&service.core, &service.calls, request).await,
+        Topic::Ping => false,
     };
-    match request.reply(&reply).await {
-        Ok(()) => true,
-        Err(error) => {
-            tracing::debug!(%from, %error, "reply not delivered");
+    if is_served { Handled::Closed } else { Handled::Failed }
+}
+
+/// Returns whether the RPC was answered.
+async fn answer_rpc(request: &mut Request, body: Vec<u8>, from: SocketAddr, core: &CoreHandle) -> bool {
+    let Some(peer) = request.peer else {
+        tracing::debug!(%from, "RPC without a member's certificate refused");
+        return false;
+    };
+    match core.request(peer, body).await {
+        Ok(Ok(reply)) => is_delivered(request.answer(&reply).await, from),
+        Ok(Err(error)) => {
+            tracing::debug!(%from, peer = %peer.id, %error, "request refused");
             false
+        }
+        Err(_) => false,
+    }
+}
+
+fn is_delivered(sent: Result<(), StreamError>, from: SocketAddr) -> bool {
+    sent.inspect_err(|error| tracing::debug!(%from, %error, "reply not delivered")).is_ok()
+}
+
+/// Answers further RPCs of a listed member, until its connection is too old or is revoked.
+async fn serve_further(request: &mut Request, from: SocketAddr, core: &CoreHandle, mut revocations: Revocations) {
+    let (ends, peer) = (Instant::now() + LIFETIME, request.peer);
+    if !core.query(move |node| peer.is_some_and(|peer| node.member(peer.id).is_some())).await.unwrap_or(false) {
+        return;
+    }
+    while Instant::now() < ends {
+        let is_pinged = tokio::select! {
+            biased;
+            () = revocations.next() => false,
+            is_pinged = request.is_pinged(ends.saturating_duration_since(Instant::now())) => is_pinged,
+        };
+        if !is_pinged {
+            return;
+        }
+        let Some(body) = request.read_next().await else { return };
+        if !answer_rpc(request, body, from, core).await {
+            return;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! TCP between nodes: TLS 1.3, one request and one reply for each connection.
+//! TCP between nodes: TLS 1.3, one request and its reply at a time. `kept` has the connections that stay for further RPCs.
 //!
 //! A message is `topic u8 | length u32 | body`. Every read and write has a deadline. The length limit depends on
 //! whether the other side has a member's certificate. A caller can set a shorter timeout for the whole request, see
@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gossipd_core::node::{Peer, RpcError};
-use gossipd_core::wire::certificate::{SERVER_NAME, ca_digest};
-use rustls::pki_types::ServerName;
+use gossipd_core::wire::certificate::{SERVER_NAME, ca_digest, expires_at_s};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
@@ -38,6 +38,9 @@ const REQUEST_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest request of a client without a certificate: a join request, perhaps with a former certificate in it.
 const JOINER_BYTES_MAX: usize = 1_536;
 
+/// Bytes of a body that fit into a TLS record beside the header of their message.
+const RECORD_BYTES: usize = 16_379;
+
 /// The protocol of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topic {
@@ -49,6 +52,8 @@ pub(crate) enum Topic {
     Call,
     /// The same, for a call that carries data both ways.
     TwoWayCall,
+    /// An empty message and its echo, before each further RPC on a connection. Since protocol 5.
+    Ping,
 }
 
 impl Topic {
@@ -58,6 +63,7 @@ impl Topic {
             Self::Join => 2,
             Self::Call => 3,
             Self::TwoWayCall => 4,
+            Self::Ping => 5,
         }
     }
 
@@ -67,6 +73,7 @@ impl Topic {
             2 => Some(Self::Join),
             3 => Some(Self::Call),
             4 => Some(Self::TwoWayCall),
+            5 => Some(Self::Ping),
             _ => None,
         }
     }
@@ -203,11 +210,11 @@ async fn write_message(
     deadline: Duration,
 ) -> Result<(), StreamError> {
     let length = u32::try_from(body.len()).map_err(|error| StreamError::Message(io::Error::other(error)))?;
-    let mut head = [topic.byte(), 0, 0, 0, 0];
-    head.iter_mut().skip(1).zip(length.to_be_bytes()).for_each(|(slot, byte)| *slot = byte);
+    // A short message is one record and one packet.
+    let (first, rest) = body.split_at(body.len().min(RECORD_BYTES));
     let write = async {
-        stream.write_all(&head).await?;
-        stream.write_all(body).await?;
+        stream.write_all(&[&[topic.byte()][..], &length.to_be_bytes(), first].concat()).await?;
+        stream.write_all(rest).await?;
         stream.flush().await
     };
     let failed = |error| StreamError::of_tls(error, StreamError::Message);
@@ -236,6 +243,12 @@ async fn read_message(
     };
     let failed = |error| StreamError::of_tls(error, StreamError::Message);
     within(deadline, Stage::Waiting, async { read.await.map_err(failed) }).await
+}
+
+/// Whether the certificate of the other side has expired since the handshake.
+fn is_expired(chain: Option<&[CertificateDer<'_>]>) -> bool {
+    let expires_at_s = chain.and_then(<[_]>::first).and_then(|own| expires_at_s(own));
+    expires_at_s.is_none_or(|at_s| UnixTime::now().as_secs() > at_s)
 }
 
 /// An outgoing connection to an authenticated node, before the request.
@@ -323,20 +336,34 @@ impl Connection {
     /// # Errors
     /// [`StreamError`].
     pub(crate) async fn ask(mut self, topic: Topic, request: &[u8]) -> Result<Vec<u8>, StreamError> {
+        let reply = self.exchange(topic, request).await?;
+        // The reply has arrived, so an error here does not matter.
+        let _ = timeout(Duration::from_secs(1), self.stream.shutdown()).await;
+        Ok(reply)
+    }
+
+    /// Sends a request, and returns the reply.
+    ///
+    /// # Errors
+    /// [`StreamError`]; the connection is of no further use.
+    pub(crate) async fn exchange(&mut self, topic: Topic, request: &[u8]) -> Result<Vec<u8>, StreamError> {
         self.send(topic, request).await?;
         let left = at_most(MESSAGE_DEADLINE, self.ends);
         let (answered, reply) = read_message(&mut self.stream, REPLY_BYTES_MAX, left).await?;
-        // The reply has arrived, so an error here does not matter.
-        let _ = timeout(Duration::from_secs(1), self.stream.shutdown()).await;
         if answered == topic {
             Ok(reply)
         } else {
             Err(StreamError::Message(io::Error::new(io::ErrorKind::InvalidData, "reply of another topic")))
         }
     }
-}
 
-impl Connection {
+    /// Returns the connection if the other side takes a further RPC on it. `timeout_after` limits this question and the RPC together.
+    pub(crate) async fn reuse(mut self, timeout_after: Duration) -> Option<Self> {
+        self.ends = Instant::now() + timeout_after.min(TIMEOUT_MAX);
+        let is_valid = !is_expired(self.stream.get_ref().1.peer_certificates());
+        (is_valid && self.exchange(Topic::Ping, &[]).await.is_ok()).then_some(self)
+    }
+
     /// Sends a request whose reply is a stream. Returns the reply's first message, and the connection.
     ///
     /// # Errors
@@ -402,13 +429,39 @@ impl Request {
         Ok(self.stream)
     }
 
+    /// Sends the reply to an RPC, and leaves the connection open.
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub(crate) async fn answer(&mut self, body: &[u8]) -> Result<(), StreamError> {
+        write_message(&mut self.stream, self.topic, body, MESSAGE_DEADLINE).await
+    }
+
+    /// Waits until the client announces a further RPC. Returns whether it has done so in time, and may.
+    pub(crate) async fn is_pinged(&mut self, within: Duration) -> bool {
+        let ping = read_message(&mut self.stream, 0, within).await;
+        matches!(ping, Ok((Topic::Ping, _))) && !is_expired(self.stream.get_ref().1.peer_certificates())
+    }
+
+    /// Echoes the ping, and reads the RPC that follows. `None`: the client has sent none.
+    pub(crate) async fn read_next(&mut self) -> Option<Vec<u8>> {
+        write_message(&mut self.stream, Topic::Ping, &[], MESSAGE_DEADLINE).await.ok()?;
+        let (topic, body) = read_message(&mut self.stream, REQUEST_BYTES_MAX, MESSAGE_DEADLINE).await.ok()?;
+        (topic == Topic::Rpc).then_some(body)
+    }
+
+    /// Closes the connection in order.
+    pub(crate) async fn close(mut self) {
+        let _ = timeout(Duration::from_secs(1), self.stream.shutdown()).await;
+    }
+
     /// Sends the reply, and closes the connection.
     ///
     /// # Errors
     /// [`StreamError`].
     pub(crate) async fn reply(mut self, body: &[u8]) -> Result<(), StreamError> {
-        write_message(&mut self.stream, self.topic, body, MESSAGE_DEADLINE).await?;
-        let _ = timeout(Duration::from_secs(1), self.stream.shutdown()).await;
+        self.answer(body).await?;
+        self.close().await;
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use gossipd_core::node::endpoints::store::RecordChange;
 use gossipd_core::node::{Cause, Degraded, Event, Health, Member};
 use gossipd_core::record::Status;
 use gossipd_core::record::network::{Endpoint, EndpointName};
-use gossipd_core::record::spec::SpecText;
+use gossipd_core::record::spec::{SpecText, SpecValue};
 
 use super::Task;
 use super::messages::IdentityConflict;
@@ -21,6 +21,9 @@ impl Task {
             Event::Spec { revision, cause, old, new } => {
                 if let Some(spec) = new.as_ref().or(old.as_ref()) {
                     tracing::info!(spec = SpecText(spec).to_string(), in_force = new.is_some(), "spec changed");
+                    if matches!(spec.value, SpecValue::Role(_) | SpecValue::Removed) {
+                        self.rights.send_replace(());
+                    }
                 }
                 let head = ChangeHead { revision, time_ms, cause };
                 self.event_log.publish(convert::spec_change(head, old.as_deref(), new.as_deref()));

@@ -30,6 +30,8 @@ pub(crate) struct CoreHandle {
     pub(in crate::agent) symptoms: SharedSymptoms,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) progress: watch::Receiver<CoreProgress>,
+    /// Changes with each removal and each change of a role.
+    pub rights: watch::Receiver<()>,
     /// Addresses whose nodes and this one refuse each other's certificates.
     pub untrusted: Untrusted,
     /// The users who have asked for the last spec entries.

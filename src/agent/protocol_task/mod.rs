@@ -43,6 +43,7 @@ use self::rpc_client::{RpcClient, Untrusted};
 use super::directory::{Directory, SharedDirectory};
 use super::event_log::EventLog;
 use super::metrics;
+use super::net::kept::Revocations;
 use super::net::tls::Configs;
 use super::net::udp::Udp;
 use super::storage::shared::SharedState;
@@ -95,9 +96,19 @@ pub(super) fn spawn(
     let task = Task::new(driver, env, receiver, inputs.downgrade(), progress_sender, untrusted.clone());
     let directory = Arc::clone(&task.directory);
     let symptoms = Arc::clone(&task.symptoms);
+    let rights = task.rights.subscribe();
     let handle = tokio::spawn(task.run(stop));
     (
-        CoreHandle { clock, directory, symptoms, inputs, progress, untrusted, callers: callers::Callers::default() },
+        CoreHandle {
+            clock,
+            directory,
+            symptoms,
+            inputs,
+            progress,
+            rights,
+            untrusted,
+            callers: callers::Callers::default(),
+        },
         handle,
     )
 }
@@ -130,6 +141,8 @@ struct Task {
     /// For replies to RPCs. Weak, so that the channel closes when the last [`CoreHandle`] is dropped.
     sender: mpsc::WeakSender<Input>,
     progress: watch::Sender<CoreProgress>,
+    /// See [`Revocations::rights`].
+    rights: watch::Sender<()>,
     timer_deferral: TimerDeferral,
     removed: mpsc::Sender<Arc<SpecEntry>>,
 }
@@ -144,8 +157,11 @@ impl Task {
         untrusted: Untrusted,
     ) -> Self {
         let TaskEnv { cluster, clock, udp, tls, state, event_log, removed } = env;
+        let rights = watch::Sender::new(());
+        let revocations = Revocations { configs: tls, rights: rights.subscribe() };
         Self {
-            rpc_client: Arc::new(RpcClient::new(cluster, driver.node().identity().id, tls, untrusted)),
+            rpc_client: Arc::new(RpcClient::new(cluster, driver.node().identity().id, revocations, untrusted)),
+            rights,
             directory: Arc::new(Mutex::new(Directory::of(driver.node()))),
             symptoms: Arc::new(Mutex::new(Symptoms::of(driver.node(), clock.now().mono))),
             disk: Disk::new(state),
@@ -368,8 +384,9 @@ impl Task {
                     return self.driver.node_mut().handle_reply(self.clock.now(), id, Err(RpcError::NotSent));
                 };
                 let client = Arc::clone(&self.rpc_client);
+                let may_reuse = peer.is_some_and(|peer| self.driver.node().may_reuse_connection(id, peer));
                 tokio::spawn(async move {
-                    let outcome = client.call(to, peer, &request, timeout).await;
+                    let outcome = client.call((to, peer), may_reuse, &request, timeout).await;
                     // The protocol task may have stopped meanwhile.
                     let _ = sender.send(Input::Reply { id, outcome }).await;
                 });

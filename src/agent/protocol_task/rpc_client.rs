@@ -10,6 +10,7 @@ use gossipd_core::record::{ClusterId, NodeId};
 use tokio::sync::watch;
 
 use crate::agent::mutex::lock;
+use crate::agent::net::kept::{Kept, Revocations};
 use crate::agent::net::refused::Refused;
 use crate::agent::net::tcp::{Connection, StreamError, Topic};
 use crate::agent::net::tls::Configs;
@@ -68,34 +69,34 @@ impl Untrusted {
     }
 }
 
-/// Opens one connection for each RPC.
+/// See the module.
 pub(super) struct RpcClient {
     cluster: ClusterId,
     me: NodeId,
     configs: watch::Receiver<Arc<Configs>>,
+    kept: Kept,
     untrusted: Untrusted,
     unknown_ca_warned_at: Mutex<Option<Instant>>,
 }
 
 impl RpcClient {
-    /// `configs` always holds the TLS configuration with this node's current certificate.
-    pub(super) fn new(
-        cluster: ClusterId,
-        me: NodeId,
-        configs: watch::Receiver<Arc<Configs>>,
-        untrusted: Untrusted,
-    ) -> Self {
-        Self { cluster, me, configs, untrusted, unknown_ca_warned_at: Mutex::default() }
+    pub(super) fn new(cluster: ClusterId, me: NodeId, revocations: Revocations, untrusted: Untrusted) -> Self {
+        let (configs, kept) = (revocations.configs.clone(), Kept::new(revocations));
+        Self { cluster, me, configs, kept, untrusted, unknown_ca_warned_at: Mutex::default() }
     }
 
     /// Sends `request` to the node at `to`. Fails with [`RpcError::WrongPeer`] if that node is not `peer`.
     pub(super) async fn call(
         &self,
-        to: SocketAddr,
-        peer: Option<NodeId>,
+        (to, peer): (SocketAddr, Option<NodeId>),
+        may_reuse: bool,
         request: &[u8],
         timeout: Duration,
     ) -> Result<(Peer, Vec<u8>), RpcError> {
+        let mut turn = match peer.filter(|_| may_reuse) {
+            Some(peer) => self.kept.turn((to, peer)).await,
+            None => None,
+        };
         let config = Arc::clone(&self.configs.borrow().client);
         let failed = |error: StreamError| {
             tracing::debug!(%to, %error, "RPC failed");
@@ -109,13 +110,22 @@ impl RpcClient {
             }
             error.outcome()
         };
-        let connection = Connection::open(to, config, timeout).await.map_err(failed)?;
+        let open = async move |left| Connection::open(to, config, left).await;
+        let connected = match &mut turn {
+            Some(turn) => Box::pin(turn.connect(timeout, open)).await,
+            None => open(timeout).await,
+        };
+        let mut connection = connected.map_err(failed)?;
         let answerer = connection.peer;
         // The address may belong to another node by now, or to this node itself.
         if answerer.id == self.me || peer.is_some_and(|expected| expected != answerer.id) {
             return Err(RpcError::WrongPeer);
         }
-        let reply = connection.ask(Topic::Rpc, request).await.map_err(failed)?;
+        let reply = match turn {
+            Some(turn) => connection.exchange(Topic::Rpc, request).await.inspect(|_| turn.keep(connection)),
+            None => connection.ask(Topic::Rpc, request).await,
+        };
+        let reply = reply.map_err(failed)?;
         self.untrusted.remove(to);
         Ok((answerer, reply))
     }

@@ -97,6 +97,20 @@ pub(super) enum RpcPurpose {
     Callback(NodeId),
 }
 
+impl RpcPurpose {
+    /// Whether the RPC tests a path or a process, so that its failure is a result.
+    pub(super) const fn is_probe(self) -> bool {
+        matches!(
+            self,
+            Self::Probe(_)
+                | Self::IndirectProbe(..)
+                | Self::DirectPath(_)
+                | Self::TestReachability(_)
+                | Self::Callback(_)
+        )
+    }
+}
+
 /// Where this node is in its life as a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -330,6 +344,11 @@ impl Context {
         self.stats.rpcs_started += 1;
         self.effect(Effect::Rpc { id, to, peer, request: request.to_bytes(), timeout });
         true
+    }
+
+    /// What an RPC that is under way is for.
+    pub(super) fn purpose_of(&self, id: RpcId) -> Option<RpcPurpose> {
+        self.rpcs.get(&id).copied()
     }
 
     /// An RPC has ended: what it was for.

@@ -9,8 +9,10 @@ use super::counters::Stats;
 use super::endpoints::Endpoints;
 use super::endpoints::store::{Conflict, EndpointStore};
 use super::events::Health;
+use super::events::RpcId;
 use super::generation::first_revision;
 use super::members::member::{Identity, KnownMember, Member};
+use super::members::member_list::MemberRef;
 use super::reachability::{self, PathReport};
 use super::spec::Superseded;
 use super::spec::ca_rotation::Authorities;
@@ -137,6 +139,14 @@ impl Node {
         } else {
             self.members.list().get(id).map(|member| self.core.shown(member.into()))
         }
+    }
+
+    /// Whether an RPC to a member may use a connection of an earlier RPC. A probe needs the kernel's answer to a new connection.
+    pub fn may_reuse_connection(&self, id: RpcId, peer: NodeId) -> bool {
+        let is_fit =
+            |member: MemberRef<'_>| member.status == Status::Ready && member.protocol() >= Request::REUSE_PROTOCOL;
+        self.core.purpose_of(id).is_some_and(|purpose| !purpose.is_probe())
+            && self.members.list().get(peer).is_some_and(is_fit)
     }
 
     /// How many members have each status, this node among them.

@@ -425,14 +425,7 @@ impl Node {
             let is_valid = !self.spec.is_removed(&self.core, peer.id) || matches!(reply, Some(Reply::Removed(_)));
             if is_valid { Ok((peer, reply)) } else { Err(RpcError::WrongPeer) }
         });
-        let is_probe = matches!(
-            purpose,
-            RpcPurpose::Probe(_)
-                | RpcPurpose::IndirectProbe(..)
-                | RpcPurpose::DirectPath(_)
-                | RpcPurpose::TestReachability(_)
-                | RpcPurpose::Callback(_)
-        );
+        let is_probe = purpose.is_probe();
         if matches!(&outcome, Ok((_, reply)) if is_probe || reply.is_some()) {
             self.answered(now);
         }

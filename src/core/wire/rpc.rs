@@ -287,6 +287,9 @@ impl Request {
     /// The first protocol that has [`Request::CompareMembers`].
     pub const BUCKETS_PROTOCOL: Protocol = Protocol(4);
 
+    /// The first protocol in which further requests may follow on a connection.
+    pub const REUSE_PROTOCOL: Protocol = Protocol(5);
+
     /// Encodes the request.
     pub fn to_bytes(&self) -> Vec<u8> {
         let protocol = match self {
