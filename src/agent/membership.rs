@@ -103,6 +103,27 @@ impl Membership {
         members.sort_by(|a, b| (&a.hostname, a.id).cmp(&(&b.hostname, b.id)));
         Ok(Members { revision, isolated_ms, members })
     }
+
+    /// The members among which to look for a reference: those with this id or host name, or else all. Their distances and the leader
+    /// may be wrong, as these follow from the whole list.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(super) async fn candidates(&self, reference: &str) -> Result<Vec<Member>, Stopped> {
+        let (clock, directory, reference) = (self.core.clock, Arc::clone(&self.core.directory), reference.to_owned());
+        let read = move |node: &Node| {
+            let (me, health) = (node.identity().id, node.health());
+            let id = if reference == "self" { Some(me) } else { reference.parse().ok() };
+            let named: Vec<_> = lock(&directory).hosts.at(&reference).filter_map(|id| node.member(id)).collect();
+            let is_named = |member: &node::Member| member.meta.as_ref().is_some_and(|meta| meta.hostname == reference);
+            let found = id
+                .and_then(|id| node.member(id))
+                .map_or_else(|| named.into_iter().filter(is_named).collect(), |by_id| vec![by_id]);
+            Vec::from_iter(found.into_iter().map(|member| api_member(member, me, &health, clock.now().mono)))
+        };
+        let found = self.core.query(read).await?;
+        Ok(if found.is_empty() { self.members().await?.members } else { found })
+    }
 }
 
 /// Milliseconds since this node last heard another one, if it is isolated.

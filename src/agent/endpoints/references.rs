@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd_client::api::{Problem, ProblemKind};
 use gossipd_core::node::Node;
-use gossipd_core::record::network::{Endpoint, EndpointName, HOST_NETWORK, NetworkId};
+use gossipd_core::record::network::{Endpoint, EndpointId, EndpointName, HOST_NETWORK, NetworkId};
 use gossipd_core::record::{ClusterId, NodeId};
+use gossipd_core::wire::endpoint_delta::Body;
 use ring::digest::{SHA256, digest};
 
 /// Candidates in one problem, at most.
@@ -64,11 +65,10 @@ fn known_network(node: &Node, reference: &str) -> Result<Option<NetworkId>, Prob
     if reference == HOST_NETWORK {
         return Ok(Some(NetworkId::HOST));
     }
-    let names = network_names(node);
     if let Ok(id) = reference.parse::<NetworkId>() {
-        return Ok(names.contains_key(&id).then_some(id));
+        return Ok(node.endpoints().attached(id).next().map(|_| id));
     }
-    let named = names.iter().filter(|(_, names)| names.contains(reference)).map(|(id, _)| *id).collect();
+    let named = Vec::from_iter(node.endpoints().networks_named(reference));
     only(named, reference, Kind { plural: "networks", remedy: "use an id" }, ToString::to_string)
 }
 
@@ -105,7 +105,8 @@ pub(in crate::agent) fn hostname(node: &Node, id: NodeId) -> String {
 
 /// The first of the names that attached nodes use for a network.
 pub(in crate::agent) fn network_name(node: &Node, id: NetworkId) -> Option<String> {
-    network_names(node).remove(&id)?.into_iter().next()
+    let tables = node.endpoints();
+    tables.attached(id).filter_map(|owner| Some(tables.attachment(id, owner)?.name)).min()
 }
 
 /// A network as `NAME (ID)`.
@@ -131,6 +132,15 @@ pub(in crate::agent) enum Prefer {
     Own,
 }
 
+fn decoded<'a>(all: impl Iterator<Item = (EndpointName, &'a Body)>) -> impl Iterator<Item = (EndpointName, Endpoint)> {
+    all.filter_map(|(name, body)| Some((name, body.endpoint().ok()?)))
+}
+
+fn of_task<'a>(all: impl Iterator<Item = (EndpointName, &'a Body)>, task: &str) -> Vec<(EndpointName, Endpoint)> {
+    let candidates = decoded(all.filter(|(_, body)| body.may_have(task)));
+    candidates.filter(|(_, endpoint)| endpoint.task.as_deref() == Some(task)).collect()
+}
+
 /// The endpoint that a reference names: its id, a unique prefix of the id, or its task.
 ///
 /// # Errors
@@ -141,23 +151,27 @@ pub(in crate::agent) fn find_endpoint(
     network: Option<&str>,
     prefer: Prefer,
 ) -> Result<(EndpointName, Endpoint), Problem> {
-    let (mut by_prefix, mut by_task) = (Vec::new(), Vec::new());
     let tables = node.endpoints();
     let wanted = network.map(|network| find_network(node, network)).transpose()?;
     let me = node.identity().id;
     if let Some(other) = wanted.filter(|network| !tables.is_attached(*network, me)) {
         return Err(ProblemKind::NotFound.problem(not_attached(node, other)));
     }
-    let networks = tables.networks().filter(|network| wanted.is_none_or(|wanted| wanted == *network));
-    for (name, body) in networks.flat_map(|network| tables.endpoints(network)) {
-        let Ok(endpoint) = body.endpoint() else { continue };
-        if endpoint.task.as_deref() == Some(reference) {
-            by_task.push((name, endpoint));
-        } else if !reference.is_empty() && name.id.to_string().starts_with(reference) {
-            by_prefix.push((name, endpoint));
-        }
-    }
-    let mut matches = if by_task.is_empty() { by_prefix } else { by_task };
+    let is_wanted = move |network: NetworkId| wanted.is_none_or(|wanted| wanted == network);
+    let own = || tables.endpoints_of(me).filter(|(name, _)| prefer == Prefer::Own && is_wanted(name.network));
+    let all = || tables.networks().filter(|network| is_wanted(*network)).flat_map(|network| tables.endpoints(network));
+    // Programs report on their own endpoints all the time, and the protocol waits meanwhile. So these need no look at other nodes.
+    let id = reference.parse::<EndpointId>().ok();
+    let searches: [&dyn Fn() -> Vec<_>; 4] = [
+        &|| of_task(own(), reference),
+        &|| decoded(own().filter(|(name, _)| Some(name.id) == id)).collect(),
+        &|| of_task(all(), reference),
+        &|| {
+            decoded(all().filter(|(name, _)| !reference.is_empty() && name.id.to_string().starts_with(reference)))
+                .collect()
+        },
+    ];
+    let mut matches = searches.iter().map(|search| search()).find(|found| !found.is_empty()).unwrap_or_default();
     if prefer == Prefer::Own && matches.iter().any(|(name, _)| name.owner == me) {
         matches.retain(|(name, _)| name.owner == me);
     }

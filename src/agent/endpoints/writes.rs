@@ -213,8 +213,7 @@ fn check_own(node: &Node, network: NetworkId, remove: &[EndpointId]) -> Result<(
     }
     let is_own = |id: EndpointId| tables.endpoint(EndpointName { network, owner: me, id }).is_some();
     for id in remove.iter().filter(|id| !is_own(**id)) {
-        let mut all = tables.networks().flat_map(|network| tables.endpoints(network)).map(|(name, _)| name);
-        if let Some(other) = all.find(|name| name.id == *id) {
+        if let Some(other) = tables.networks().find_map(|network| tables.find(network, *id).next()) {
             return Err(ProblemKind::Conflict.problem(format!(
                 "endpoint {id} is no endpoint of this node in network {}: it is one of {} in network {}",
                 network_title(node, network),

@@ -47,7 +47,7 @@ async fn call(
     Body(CallRequest { task, request }): Body<CallRequest>,
 ) -> Result<Response, Problem> {
     let membership = daemon.member()?;
-    let member = find(membership.members().await?.members, &reference)?;
+    let member = find(membership.candidates(&reference).await?, &reference)?;
     let request = ProgramCall { task, request };
     let answer = calls::call(&membership.trust, &membership.core, member.id, member.address, request).await?;
     Ok(ProgramAnswer(answer).into_answer())

@@ -83,7 +83,7 @@ async fn remove_member(
 
 async fn update(membership: &Membership, reference: &str, request: UpdateRequest) -> Result<UpdateResponse, Problem> {
     let UpdateRequest { availability, role, labels_add, labels_rm, reason, deadline, wait } = request;
-    let listed = find(membership.members().await?.members, reference)?;
+    let listed = find(membership.candidates(reference).await?, reference)?;
     let node = listed.id;
     let wait = parse_wait(wait.as_deref())?;
     let deadline_ms = deadline.as_deref().map(parse_deadline).transpose()?;

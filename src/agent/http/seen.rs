@@ -37,7 +37,8 @@ async fn get_endpoint_acks(
 ) -> Answer<EndpointAcks> {
     let membership = &*daemon.member()?;
     let wait = parse_wait(wait.as_deref())?.unwrap_or(ACKS_WAIT);
-    let owner = find(membership.members().await?.members, node.as_deref().unwrap_or("self"))?.id;
+    let node = node.as_deref().unwrap_or("self");
+    let owner = find(membership.candidates(node).await?, node)?.id;
     let version = version.as_deref().map(parse_version).transpose()?;
     let read = move |node: &Node| wanted_version(node, &reference, owner, version);
     let (wanted, own) = membership.core.query(read).await??;

@@ -243,9 +243,7 @@ pub(in crate::agent) async fn hangs(core: &CoreHandle, call: ProgramCall) -> boo
 }
 
 fn own_endpoints(node: &Node) -> impl Iterator<Item = Endpoint> {
-    let (tables, me) = (node.endpoints(), node.identity().id);
-    let own = tables.networks().flat_map(|network| tables.endpoints(network)).filter(move |(name, _)| name.owner == me);
-    own.filter_map(|(_, body)| body.endpoint().ok())
+    node.endpoints().endpoints_of(node.identity().id).filter_map(|(_, body)| body.endpoint().ok())
 }
 
 /// Sends a request to a program of this machine. Its answer follows.

@@ -184,6 +184,12 @@ impl Body {
         &self.0
     }
 
+    /// Whether any text of the record may be `text`. That is much cheaper to tell than to decode the record.
+    pub fn may_have(&self, text: &str) -> bool {
+        let Some((first, rest)) = text.as_bytes().split_first() else { return true };
+        self.0.windows(text.len()).any(|part| part.split_first() == Some((first, rest)))
+    }
+
     /// Decodes an endpoint, also from a later format.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! What readers of the store see: attachments, visible endpoints, and who has an address.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::addresses::Conflict;
@@ -41,6 +42,20 @@ impl EndpointStore {
         let all = self.scope_tables(Scope::Attachments).into_iter().flat_map(|tables| &tables.by_owner);
         all.flat_map(|(owner, table)| table.iter().map(|(key, body)| (*owner, key.network(), body)))
             .filter_map(|(owner, network, body)| Some((owner, network, body.attachment().ok()?)))
+    }
+
+    /// The networks that any node is attached to under this name.
+    pub fn networks_named(&self, name: &str) -> BTreeSet<NetworkId> {
+        let mut named = BTreeSet::new();
+        for table in self.scope_tables(Scope::Attachments).into_iter().flat_map(|tables| tables.by_owner.values()) {
+            for (key, body) in table.iter() {
+                let is_candidate = !named.contains(&key.network()) && body.may_have(name);
+                if is_candidate && body.attachment().is_ok_and(|attachment| attachment.name == name) {
+                    named.insert(key.network());
+                }
+            }
+        }
+        named
     }
 
     /// The attachments of one node, by network.
