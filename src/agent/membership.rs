@@ -32,7 +32,8 @@ pub(super) struct Membership {
     /// The leader term that this node publishes.
     pub leadership: Arc<Leadership>,
     /// Held until the new value of a register is in force. A write that compares versions holds it alone; others go to the disk together.
-    pub register_lock: tokio::sync::RwLock<()>,
+    /// Names share these locks.
+    pub register_locks: [tokio::sync::RwLock<()>; 32],
     /// Held from the check that other managers have the secrets of a manager until it is none any more.
     pub handover_lock: tokio::sync::Mutex<()>,
     /// The history of the event stream.

@@ -98,6 +98,20 @@ impl Head {
     }
 }
 
+/// A head whose pieces are written.
+pub(crate) struct NewHead {
+    register: String,
+    value: String,
+    replaces: u64,
+}
+
+impl NewHead {
+    /// The second half of [`Documents::write`].
+    pub(crate) async fn commit(self, writer: &Writer<'_>) -> Result<()> {
+        writer.commit(&self.register, Some(self.value), Some(self.replaces)).await
+    }
+}
+
 /// The agent of gossipd 0.1.0 writes no number.
 const fn first_rules() -> u16 {
     1
@@ -413,9 +427,23 @@ impl<T: Spec> Documents<T> {
         &self,
         writer: &Writer<'_>,
         (name, id): (&str, &str),
-        (content, index): (&Value, u64),
+        content: (&Value, u64),
         change: Change,
     ) -> Result<()> {
+        self.fill(writer, (name, id), content, change).await?.commit(writer).await
+    }
+
+    /// The first half of [`Documents::write`]: writes the pieces, which no reader uses yet.
+    ///
+    /// # Errors
+    /// As [`Documents::write`].
+    pub(crate) async fn fill(
+        &self,
+        writer: &Writer<'_>,
+        (name, id): (&str, &str),
+        (content, index): (&Value, u64),
+        change: Change,
+    ) -> Result<NewHead> {
         let Change { now_ms, replaces_tasks, is_retry, previous, is_rollback, is_separated, rules, cut } = change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
@@ -467,7 +495,7 @@ impl<T: Spec> Documents<T> {
             is_rollback,
             begun,
         };
-        writer.commit(&format!("{}{name}", self.prefix), Some(head.value()?), Some(index)).await
+        Ok(NewHead { register: format!("{}{name}", self.prefix), value: head.value()?, replaces: index })
     }
 
     /// Deletes a document.

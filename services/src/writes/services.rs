@@ -1,7 +1,9 @@
 //! The writes of services. Each one holds the [`Writer`] from its [checks](super::checks) to its last register.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use futures_util::future::join;
 use serde_json::Value;
 
 use super::attempts::Attempt;
@@ -62,15 +64,21 @@ impl Writes {
         let writer = self.writer().await?;
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
+        let free = self.free_addresses(&id, &spec)?;
         if let Some(login) = login {
             self.write_login(&writer, &id, login).await?;
         }
-        if let Err(refusal) = self.assign_address(&writer, &id, &spec).await {
+        // gossipd stores the address and the pieces together. Only the head has to come after both.
+        let documents = self.tables.snapshot().services.only(&spec.name);
+        let filled = documents.fill(&writer, (&spec.name, &id), (&content, 0), self.change());
+        let (assigned, head) = join(virtual_addresses::assign(writer.daemon, &id, free), filled).await;
+        if let Err(refusal) = assigned {
             self.manager().await?;
             self.remove_login(&writer, &id).await?;
-            return Err(refusal);
+            return Err(refusal.into());
         }
-        self.write(&writer, (&spec.name, &id), (&content, 0), self.change()).await?;
+        head?.commit(&writer).await?;
+        self.manager().await?;
         Ok(Created { id, warnings })
     }
 
@@ -207,14 +215,17 @@ impl Writes {
         id: &str,
         spec: &ServiceSpec,
     ) -> Result<(), Refused> {
-        let free: Vec<_> = {
-            let tables = self.tables.snapshot();
-            if spec.membership.uses_host_network() || tables.virtual_addresses.of(id).is_some() {
-                return Ok(());
-            }
-            let free = tables.virtual_addresses.free(self.vip_pool, id).filter(|address| !tables.is_of_tasks(*address));
-            free.take(ADDRESSES_TRIED_MAX).collect()
-        };
+        Ok(virtual_addresses::assign(writer.daemon, id, self.free_addresses(id, spec)?).await?)
+    }
+
+    /// The addresses to try for a service; none: it needs none, or has one.
+    fn free_addresses(&self, id: &str, spec: &ServiceSpec) -> Result<Vec<Ipv4Addr>, Refused> {
+        let tables = self.tables.snapshot();
+        if spec.membership.uses_host_network() || tables.virtual_addresses.of(id).is_some() {
+            return Ok(Vec::new());
+        }
+        let free = tables.virtual_addresses.free(self.vip_pool, id).filter(|address| !tables.is_of_tasks(*address));
+        let free: Vec<_> = free.take(ADDRESSES_TRIED_MAX).collect();
         if free.is_empty() {
             let pool = self.vip_pool;
             let message = format!(
@@ -222,6 +233,6 @@ impl Writes {
             );
             return Err(Cause::Unavailable.refuse(message));
         }
-        Ok(virtual_addresses::assign(writer.daemon, id, free).await?)
+        Ok(free)
     }
 }

@@ -717,7 +717,7 @@ impl Daemon {
         }
         tracing::info!(%addr, advertise = %addresses.advertise, data_path = %addresses.data_path, generation, role = %stored.role, "gossip listens");
         let membership = Arc::new(Membership {
-            register_lock: tokio::sync::RwLock::default(),
+            register_locks: Default::default(),
             handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,

@@ -1,10 +1,11 @@
 //! Registers: small values that programs on managers set for the whole cluster, as signed spec entries.
 //!
-//! A write may name the version that it replaces. The manager compares that with its own view, and makes one write after the
-//! other. Two managers do not ask each other: if both write at the same time, the later write wins everywhere.
+//! A write may name the version that it replaces. The manager compares that with its own view, and makes the writes of one
+//! register in turn. Two managers do not ask each other: if both write at the same time, the later write wins everywhere.
 //!
 //! A group that is alone may lack the registers of its cluster. So its new registers get a time in 1970, and lose when both meet.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
@@ -126,7 +127,9 @@ async fn set(
     // The services agent and the daemon compare the times of their registers.
     let is_reserved = reserved_prefix(&name).is_some();
     let is_early = !is_reserved && membership.surroundings.alone_since_ms(SystemTime::now()).is_some();
-    let lock = &membership.register_lock;
+    let locks = &membership.register_locks;
+    let place = usize::try_from(BuildHasherDefault::<DefaultHasher>::default().hash_one(&name) % locks.len() as u64);
+    let lock = place.ok().and_then(|place| locks.get(place)).ok_or_else(|| Problem::internal("no lock"))?;
     let held = if if_version.is_some() || is_early {
         (Some(lock.write().await), None)
     } else {
