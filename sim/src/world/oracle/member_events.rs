@@ -275,8 +275,8 @@ impl World {
         let host = members.host(member).map(|host| self.host(host)).filter(|host| host.member() == member);
         let listed = host.and_then(Host::node).map(NodeUnderTest::members).unwrap_or_default();
         let own = listed.iter().find(|own| own.swim.identity == row.identity).map(|own| own.swim.incarnation);
-        // A generation that has ended cannot be asked.
-        let has_ended = members.running(member).is_none_or(|running| running.generation != row.identity.generation);
+        // A process that has ended cannot be asked. The next process may repeat its generation at another address.
+        let has_ended = members.running(member) != Some(row.identity);
         let incarnation = own.or(has_ended.then_some(u16::MAX));
         if let Some(incarnation) = incarnation {
             self.oracle.members.raise_incarnation(member, incarnation);

@@ -99,11 +99,15 @@ impl World {
             .any(|(_, at_us)| *at_us + RPC_US > written_us || was_away(*at_us));
         let is_up =
             !was_down && self.status(observer, owner).is_some_and(Status::is_up) && self.quiet_since(owner).is_some();
+        // The first start of a node may find attachments on its disk.
+        let has_run = self.host(owner).process() > 1 || self.host(owner).started_us() <= written_us;
         let has_networks = [index, self.owner(observer)].iter().all(|member| is_old(&(*member, ATTACHMENTS)));
         let networks = oracle.networks(index).filter(|network| oracle.is_attached(self.owner(observer), *network));
         let mut tables = std::iter::once(ATTACHMENTS).chain(networks).map(|scope| (index, scope));
         let shown = self.oracle.view(observer).endpoints();
-        tables.find(|table| is_up && has_networks && is_old(table) && shown.content(*table) != oracle.content(*table))
+        tables.find(|table| {
+            is_up && has_run && has_networks && is_old(table) && shown.content(*table) != oracle.content(*table)
+        })
     }
 
     /// The node on `host` begins to send its generation: a start at this moment would take a higher generation.
