@@ -138,3 +138,12 @@ fn with_lan_a_machine_that_pauses_again_and_again_is_down_only_once() {
         assert_eq!(outcome.figures["downs_per_pair_max"], 1, "seed {}", outcome.seed);
     }
 }
+
+#[test]
+fn node_that_was_paused_during_a_probe_suspects_no_healthy_member() {
+    let events = "{ kind = 'cut', hosts = 'a-1', at_ms = 8_000, for_ms = 2_200 }, \
+        { kind = 'freeze', hosts = 'a-1', at_ms = 10_000, for_ms = 1_600 }";
+    for outcome in PROFILES.iter().flat_map(|profile| runs(profile, &one_region(2), events, 3)) {
+        assert_eq!(outcome.figures["healthy_suspected"], 0, "{}", gossip_sim::report::text(&outcome));
+    }
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::decision::{Facts, Phase, Results, Standing, Step, Tcp, Times, decide};
 use super::history::Answers;
+use super::local_health::LATE;
 use super::probe::{Probe, Prober, Request, Round};
 use super::timeouts::{self, FIRST_PINGS, PINGS_PER_ROUND, UNRESPONSIVE_ROUNDS};
 use super::{Detector, PROBES_MAX, Trigger, Verdict, ping, probers, suspicion};
@@ -203,7 +204,8 @@ impl Detector {
             times,
             failed_rounds: probe.failed_rounds,
             extra_rounds,
-            is_reliable: self.health.is_reliable(now),
+            // After a pause, results that have waited come before the overdue timers, which tell of the pause.
+            is_reliable: self.health.is_reliable(now) && core.timers.overdue(now.mono) <= LATE,
             spares_link,
             needs_connection: members.get(target).is_some_and(|member| member.tcp_only)
                 || may_be_quiet && shares_address(members, target),
