@@ -147,3 +147,14 @@ fn node_that_was_paused_during_a_probe_suspects_no_healthy_member() {
         assert_eq!(outcome.figures["healthy_suspected"], 0, "{}", gossip_sim::report::text(&outcome));
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn queues_that_fill_on_all_machines_at_once_cause_no_storm_of_probes() {
+    let events = "{ kind = 'link', hosts = 'all', at_ms = 8_000, for_ms = 430, kilobits_per_s = 21_687, queue_ms = 84, download = true }, \
+        { kind = 'link', hosts = 'all', at_ms = 9_150, for_ms = 2_000, kilobits_per_s = 1_882, queue_ms = 900, download = true }";
+    for outcome in PROFILES.iter().flat_map(|profile| runs(profile, &one_region(18), events, 2)) {
+        let rate = outcome.figures["datagrams_per_node_s"];
+        assert!(rate <= 250, "{rate} datagrams a second");
+    }
+}

@@ -209,6 +209,7 @@ impl Detector {
         now: Now,
         key: (NodeId, NodeId),
     ) {
+        let takes_ping = self.indirect.get(&key).is_some_and(|probe| self.takes_ping(probe.tick));
         let Some(probe) = self.indirect.get_mut(&key) else { return };
         let refuted =
             members.swim(key.0).and_then(|known| Some((known, refutation(members, &known, probe.suspicion)?)));
@@ -229,7 +230,7 @@ impl Detector {
         let IndirectProbe { target, suspicion, challenge, until, pause, tick, .. } = *probe;
         probe.tick += 1;
         // Later pings of a far target would be answered too late.
-        if tick == 0 || now.mono + members.trip(target.id) < until {
+        if tick == 0 || takes_ping && now.mono + members.trip(target.id) < until {
             let nonce = core.next_nonce();
             probe.pings.push(nonce);
             send(core, target, &ProbeMessage::Ping { nonce, suspicion, challenge: Some(challenge) });

@@ -91,6 +91,9 @@ use crate::wire::rpc::{Liveness, Request};
 
 /// Probes under way at once, at most. More would not end sooner.
 const PROBES_MAX: usize = 64;
+/// A node with more probes under way, own and indirect ones together, sends a third of the pings of their rounds. If all queues fill at once, each
+/// node misses each member, and its pings would keep the queues full.
+const MANY_PROBES: usize = 12;
 /// TCP probes under way at once, own and indirect ones together, at most. The other RPCs are for state.
 const CONNECTIONS_MAX: usize = 24;
 
@@ -197,6 +200,11 @@ impl Detector {
     /// Probes under way, own and indirect ones.
     pub(super) fn queue_lengths(&self) -> [usize; 2] {
         [self.probes.len(), self.indirect.len()]
+    }
+
+    /// Whether the ping with this number in its round is sent.
+    fn takes_ping(&self, number: u64) -> bool {
+        number.is_multiple_of(3) || self.probes.len() + self.indirect.len() <= MANY_PROBES
     }
 
     /// The target that probers were asked about with this nonce.

@@ -107,7 +107,11 @@ impl Detector {
 
         let probe = self.probes.get_mut(&target)?;
         probe.steps = probe.steps.saturating_add(1);
-        ping(core, members, probe.target);
+        let probe = self.probes.get(&target)?;
+        // The pings of a suspect are few, and tell it of the suspicion.
+        if probe.round().is_none() || probe.standing.is_suspect() || self.takes_ping(probe.steps.into()) {
+            ping(core, members, probe.target);
+        }
         let (is_odd, is_last_of_round) = (probe.steps % 2 == 1, probe.steps.is_multiple_of(PINGS_PER_ROUND));
         match probe.phase {
             _ if !self.health.is_reliable(now) => {}
