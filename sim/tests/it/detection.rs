@@ -16,13 +16,17 @@ fn one_region(nodes: usize) -> String {
     format!("region = [{{ name = 'a', nodes = {nodes} }}]")
 }
 
-/// Runs a file with the seeds from 1 to `seeds`. No check may be violated.
-#[track_caller]
-fn runs(profile: &str, cluster: &str, events: &str, seeds: u64) -> Vec<Outcome> {
+/// Runs a file with the seeds from 1 to `seeds`.
+fn unchecked_runs(profile: &str, cluster: &str, events: &str, seeds: u64) -> Vec<Outcome> {
     let file = format!("profile = '{profile}'\ncosts = {{}}\n{cluster}\nevent = [{events}]");
     let scenario = Scenario::of_user("mine.toml", &file).unwrap();
-    let outcomes: Vec<_> =
-        (1..=seeds).into_par_iter().map(|seed| run_plan(&scenario.plan("", seed).unwrap())).collect();
+    (1..=seeds).into_par_iter().map(|seed| run_plan(&scenario.plan("", seed).unwrap())).collect()
+}
+
+/// The same, and no check may be violated.
+#[track_caller]
+fn runs(profile: &str, cluster: &str, events: &str, seeds: u64) -> Vec<Outcome> {
+    let outcomes = unchecked_runs(profile, cluster, events, seeds);
     for outcome in &outcomes {
         let is_sound = outcome.checks.iter().all(|check| check.failed == 0 || check.name == "Recovery");
         assert!(is_sound, "{}", gossip_sim::report::text(outcome));
@@ -156,5 +160,27 @@ fn queues_that_fill_on_all_machines_at_once_cause_no_storm_of_probes() {
     for outcome in PROFILES.iter().flat_map(|profile| runs(profile, &one_region(18), events, 2)) {
         let rate = outcome.figures["datagrams_per_node_s"];
         assert!(rate <= 250, "{rate} datagrams a second");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn crash_beside_a_lost_region_of_many_nodes_is_suspected_as_soon_as_usual() {
+    let regions = "region = [{ name = 'a', nodes = 12, rtt_ms = { b = 40 } }, { name = 'b', nodes = 75 }]";
+    let events = "{ kind = 'crash', hosts = 'b', at_ms = 8_000 }, { kind = 'crash', hosts = 'a-5', at_ms = 10_000 }";
+    // For a second, the few survivors send more datagrams than the rule Q6 allows.
+    let took_ms = mean(&unchecked_runs("patient", regions, events, 2), |outcome| avoided_ms(outcome, 10_000, 11));
+    assert!(took_ms <= 500, "{took_ms} ms");
+}
+
+#[test]
+#[ignore = "long"]
+fn node_that_starts_suspects_no_far_member_that_it_has_not_measured_yet() {
+    let regions = "network = { loss_ppm = 10_000 }\n\
+        region = [{ name = 'a', nodes = 5, rtt_ms = { b = 230 } }, { name = 'b', nodes = 2 }]";
+    let events = "{ kind = 'kill', hosts = 'b-1', at_ms = 5_000, for_ms = 1_000 }, \
+        { kind = 'kill', hosts = 'a-2', at_ms = 7_000, for_ms = 1_000 }";
+    for outcome in PROFILES.iter().flat_map(|profile| runs(profile, regions, events, 4)) {
+        assert_eq!(outcome.figures["healthy_suspected"], 0, "{}", gossip_sim::report::text(&outcome));
     }
 }

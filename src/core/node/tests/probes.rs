@@ -619,3 +619,19 @@ fn heartbeat_of_a_member_that_is_down_tells_it_so() {
     let answers = harness.probe_messages(effects);
     assert!(matches!(answers[..], [ProbeMessage::DeclaredDown { .. }]), "{answers:?}");
 }
+
+#[test]
+fn forged_icmp_refusals_in_the_name_of_a_member_that_answers_start_one_probe_a_second() {
+    let mut harness = Harness::new();
+    for ms in 0..10 {
+        harness.node.handle_icmp_refusal(after(ms), addr(2));
+        let effects = drain(&mut harness.node);
+        for message in harness.probe_messages(effects) {
+            let ProbeMessage::Ping { nonce, .. } = message else { continue };
+            let ack = ProbeMessage::Ack { nonce, generation: identity(2).generation, incarnation: 0, signature: None };
+            harness.receive_at(after(ms), &probe_payload(ack));
+        }
+        assert!(!harness.node.detector.is_probing(id(2)));
+    }
+    assert_eq!(harness.node.stats().probe_timeouts, 1);
+}
