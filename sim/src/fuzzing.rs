@@ -43,8 +43,10 @@ pub fn wire_objects(data: &[u8]) {
     let anchors = Anchors::new(&[data]);
     if let Ok(sections) = packet::sections(data) {
         for section in sections {
-            if let packet::Section::Meta(metas) = section {
-                metas.iter().for_each(|meta| drop(meta.meta()));
+            match section {
+                packet::Section::Meta(metas) => metas.iter().for_each(|meta| drop(meta.meta())),
+                packet::Section::SpecBroadcasts(specs) => specs.iter().for_each(|spec| drop(spec.entry())),
+                _ => {}
             }
         }
     }

@@ -1,9 +1,12 @@
 //! The fuzz targets with random changes of valid messages.
 
 use gossip_sim::fuzzing;
-use gossipd::wire::endpoint_delta::EndpointRequest;
+use gossipd::record::NodeId;
+use gossipd::record::spec::{Hlc, Timestamp};
+use gossipd::wire::endpoint_delta::{EndpointRequest, RingRange};
 use gossipd::wire::packet::{ProbeMessage, Writer};
 use gossipd::wire::rpc::Request;
+use gossipd::wire::spec_broadcast::SpecHave;
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -21,6 +24,12 @@ fn valid_messages() -> Vec<(u8, Vec<u8>)> {
         }),
         payload(&|writer| writer.swim(&[1; 60])),
         payload(&|writer| writer.deltas(&[3; 60])),
+        payload(&|writer| writer.spec_want(&[1, u64::MAX]) == 2),
+        payload(&|writer| {
+            let timestamp = Timestamp { at: Hlc::from_ms(1), signer: NodeId::from_bytes([1; 16]) };
+            writer.spec_have(&[SpecHave { slot: 1, timestamp, is_large: true, range: Some(RingRange(1)) }]) == 1
+        }),
+        request(Request::FetchSpecs { slots: vec![1] }),
         request(Request::Alive { suspicion: None, challenge: Some(1) }),
         request(Request::FetchMeta { owners: Vec::new() }),
         request(Request::Endpoints(EndpointRequest::Compare(Vec::new()))),

@@ -27,6 +27,7 @@ mod requests;
 mod restarts;
 mod scenarios;
 mod specs;
+mod spread;
 mod stepped;
 mod storms;
 mod tables;

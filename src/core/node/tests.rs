@@ -12,6 +12,7 @@ mod protocols;
 mod reachability_tests;
 mod spec_acks;
 mod spec_anti_entropy;
+mod spec_broadcast;
 mod spec_clocks;
 mod spec_deletions;
 mod spec_handover;
