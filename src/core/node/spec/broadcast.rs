@@ -96,7 +96,7 @@ impl Broadcasts {
 #[derive(Default)]
 struct Parcel {
     entries: Vec<SpecBroadcast>,
-    large: Vec<SpecHave>,
+    announced: Vec<SpecHave>,
 }
 
 impl Parcel {
@@ -107,15 +107,21 @@ impl Parcel {
         if bytes <= core.config.section_bytes_max() {
             self.entries.push(entry);
         } else {
-            self.large.push(SpecHave { is_large: true, range, ..announcement(held) });
+            self.announced.push(SpecHave { is_large: true, range, ..announcement(held) });
         }
         bytes
     }
 
     fn send(&self, core: &mut Context, to: Identity, datagrams_max: usize) {
         send_all(core, to, &self.entries, datagrams_max, Writer::spec_broadcasts);
-        send_all(core, to, &self.large, datagrams_max, Writer::spec_have);
+        send_all(core, to, &self.announced, datagrams_max, Writer::spec_have);
     }
+}
+
+/// Whether an entry is of a rare kind that operators wait for, such as a drain or a removal. The entry itself takes the place of its
+/// announcements: it is hardly larger, and spares a request that may be lost.
+fn is_urgent(held: &StoredSpec) -> bool {
+    !matches!(held.spec.value, SpecValue::Label(..) | SpecValue::Register(..) | SpecValue::Other(..))
 }
 
 fn announcement(held: &StoredSpec) -> SpecHave {
@@ -159,12 +165,7 @@ impl Spec {
     pub(in crate::node) fn spread(&mut self, core: &mut Context, now: Now, slot: u64, news: News) {
         let Some(held) = self.store.by_hash(slot).filter(|_| !core.config.has(Mutant::NoSpecBroadcast)) else { return };
         let broadcasts = &mut self.broadcasts;
-        let rounds = match held.spec.value {
-            SpecValue::Label(..) | SpecValue::Register(..) | SpecValue::Other(..) => {
-                Rounds::after(broadcasts.wants.is_lost(slot))
-            }
-            _ => Rounds::URGENT,
-        };
+        let rounds = if is_urgent(held) { Rounds::URGENT } else { Rounds::after(broadcasts.wants.is_lost(slot)) };
         for range in broadcasts.wants.found(slot, held.spec.timestamp) {
             broadcasts.cover(core, now, slot, range);
         }
@@ -249,14 +250,23 @@ impl Spec {
         let mut due = Vec::new();
         self.broadcasts.announcements.take_due(core, now, |slot| {
             let has_room = due.len() < SPECS_AT_ONCE;
-            due.extend(self.store.by_hash(slot).filter(|_| has_room).map(announcement));
+            due.extend(self.store.by_hash(slot).filter(|_| has_room));
             has_room
         });
         if due.is_empty() {
             return;
         }
+
+        let mut parcel = Parcel::default();
+        for held in due {
+            if is_urgent(held) {
+                parcel.add(core, held, None);
+            } else {
+                parcel.announced.push(announcement(held));
+            }
+        }
         for to in suspects::choose(core, members, FANOUT).into_iter().filter_map(|to| receiver(members, to.id)) {
-            send_all(core, to, &due, usize::MAX, Writer::spec_have);
+            parcel.send(core, to, usize::MAX);
         }
     }
 

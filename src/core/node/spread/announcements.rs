@@ -26,8 +26,8 @@ pub(in crate::node) struct Rounds {
 impl Rounds {
     const USUAL: Self = Self { pause: Duration::from_millis(20), count: 3 };
 
-    /// For a rare change that operators wait for, such as a drain: from 4 ms on, for 2 s.
-    pub(in crate::node) const URGENT: Self = Self { pause: Duration::from_millis(4), count: 9 };
+    /// For a rare change that operators wait for, such as a drain: from 4 ms on, for a quarter of a second.
+    pub(in crate::node) const URGENT: Self = Self { pause: Duration::from_millis(4), count: 6 };
 
     /// Nine announcements by each member miss one member in 5,000, whom only anti-entropy would reach. So a loss leads to more rounds.
     pub(in crate::node) const fn after(was_lost: bool) -> Self {
