@@ -206,8 +206,7 @@ fn after_round(facts: &Facts, round: &Results, config: &Config) -> Step {
     if tcp == Tcp::Refused && round.refused >= round.quorum.unwrap_or_default() {
         return match facts.standing {
             Standing::Suspect(_) => after(round.elapsed, config.refused_timeout, Step::Down),
-            // The target's own leave may be on its way, so other members are asked before it is suspected.
-            _ if facts.failed_rounds == 0 => after(round.elapsed, config.refused_timeout / 4, Step::ConfirmAgain),
+            // The target's own leave may be on its way.
             _ => after(round.elapsed, config.refused_timeout / 4, Step::Suspect),
         };
     }

@@ -98,7 +98,7 @@ fn without_a_time_of_silence_a_suspect_is_down_after_one_round() {
 }
 
 #[test]
-fn machine_that_refuses_is_suspect_after_two_short_rounds_and_down_after_a_third() {
+fn machine_that_refuses_is_suspect_after_a_short_round_and_down_after_a_second_round() {
     let refused = |elapsed_ms, facts| {
         with(Tcp::Refused, Phase::Round(Results { elapsed: ms(elapsed_ms), refused: 2, ..FAILED }), facts)
     };
@@ -109,10 +109,9 @@ fn machine_that_refuses_is_suspect_after_two_short_rounds_and_down_after_a_third
         ("ICMP", with_icmp(NEW), BeginRound),
         ("ICMP ends a quiet time", with_icmp(Facts { spares_link: true, ..SUSPECT }), BeginRound),
         ("a leave may be on its way", refused(1, NEW), Wait(ms(24))),
-        ("first round", refused(25, NEW), ConfirmAgain),
-        ("second round", refused(25, Facts { failed_rounds: 1, ..NEW }), Suspect),
+        ("first round", refused(25, NEW), Suspect),
         ("a restart may be quick", refused(25, SUSPECT), Wait(ms(75))),
-        ("third round", refused(100, SUSPECT), Down),
+        ("second round", refused(100, SUSPECT), Down),
         ("no prober confirms", alone(200, with_icmp(NEW)), AskOthers),
         ("no prober confirms for long", alone(3_000, with_icmp(NEW)), Suspect),
         ("the same without ICMP", alone(3_000, NEW), AskMore),
