@@ -84,7 +84,7 @@ static STEPS: LazyLock<Histogram> = LazyLock::new(|| histogram!(STEP_SECONDS));
 
 /// All metrics.
 pub const ALL: &[Metric] = &[
-    row(HEALTH_SCORE, Kind::Gauge, &[], "local health multiplier: 0 is healthy, 8 is the worst"),
+    row(HEALTH_SCORE, Kind::Gauge, &[], "local health score: 0 is healthy, 8 is the worst"),
     row(FINDINGS, Kind::Gauge, &["code", "severity"], "1 while `gossipctl status` reports the finding, else 0"),
     row(MEMBERS, Kind::Gauge, &["status"], "known members, including this node, by status"),
     row(DATAGRAMS, Kind::Counter, &["direction", "kind"], "datagrams sent and accepted"),

@@ -351,7 +351,7 @@ pub enum Write {
 /// Local health: whether this node works well enough for its member list to be reliable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Health {
-    /// Lifeguard's local health multiplier. 0 is healthy; problems of this node increase it up to
+    /// The health score. 0 is healthy; problems of this node increase it up to
     /// [`Health::SCORE_MAX`].
     pub score: u32,
     /// The problems, in the order of [`Degraded::ALL`].

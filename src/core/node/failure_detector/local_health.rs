@@ -3,8 +3,8 @@
 //! Inputs: round trips and missed acks of probes, late timers, authentic datagrams, wall clocks of other members.
 //! Outputs: the probe time-out, whether this node's reports are reliable, whether its link is full, and [`Health`] for the operator.
 //!
-//! The local health multiplier (0 to [`Health::SCORE_MAX`]) rises when this node misses acks that others get, and falls
-//! with each ack. It multiplies the probe time-out. Clock differences only cause a warning ([`Degraded::ClockSkew`]):
+//! The health score (0 to [`Health::SCORE_MAX`]) rises when this node misses acks that others get, and falls
+//! with each ack. It is for operators: time-outs follow the round trips. Clock differences only cause a warning ([`Degraded::ClockSkew`]):
 //! a compromised member can lie about its own.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -77,7 +77,7 @@ impl LocalHealth {
     pub(in crate::node) fn probe_timeout(&self, config: &Config) -> Duration {
         let (floor, ceiling) = (config.probe_rtt_min, config.probe_rtt);
         let measured = self.rtt_us.map(|(mean, deviation)| Duration::from_micros(mean + 4 * deviation));
-        measured.unwrap_or(ceiling).max(floor).saturating_mul(1 + self.score).clamp(floor.min(ceiling), ceiling)
+        measured.unwrap_or(ceiling).clamp(floor.min(ceiling), ceiling)
     }
 
     /// Too few indirect probers answered this node.
@@ -264,7 +264,7 @@ mod tests {
         (0..20).for_each(|_| health.acked(Duration::from_micros(500)));
         assert_eq!(health.probe_timeout(&config), floor);
         health.worsen(1);
-        assert_eq!(health.probe_timeout(&config), 2 * floor, "the multiplier lengthens the time-out");
+        assert_eq!(health.probe_timeout(&config), floor, "the score has no effect");
         (0..20).for_each(|_| health.acked(Duration::from_millis(60)));
         let timeout = health.probe_timeout(&config);
         assert!((Duration::from_millis(60)..ceiling).contains(&timeout), "{timeout:?}");
