@@ -27,6 +27,7 @@ mod cloud_init;
 mod cluster;
 mod consul;
 mod container;
+mod costs;
 mod decisions;
 mod deletions;
 mod dev;
