@@ -208,7 +208,14 @@ async fn measure() {
         let is_synced = Arc::clone(&is_synced);
         move || longest_silence(&is_synced)
     });
+    let client = Client::connect(&socket).await.unwrap();
+    let revision = async || client.self_info().await.unwrap().cluster.unwrap().revision;
+    let first_revision = revision().await;
     crowd.meet_daemon().await;
+    // A scrape reads all members, so it would slow the sync. Each member, attachment and endpoint is a revision at least.
+    while revision().await - first_revision < (endpoints + 2 * members) as u64 && begun.elapsed() < JOIN_DEADLINE {
+        sleep(Duration::from_millis(200)).await;
+    }
     while metric(&socket, "gossipd_endpoint_records").await < endpoints + members {
         assert!(begun.elapsed() < JOIN_DEADLINE, "the daemon has not got all endpoints");
         sleep(Duration::from_millis(200)).await;
