@@ -16,6 +16,8 @@
 //! A member that was down behind a cut may have changed its tables there. It returns with a new generation, whose metadata has the versions
 //! of the tables that it has changed last. If this node lacks one, listeners have the member as it was until that table is here, for
 //! [`HOLD`] at most, and no mark afterwards. So a heal costs nothing for a table that is the same.
+//!
+//! The simulator checks this in `sim/src/checks/revivals`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
