@@ -2,7 +2,7 @@
 //! each side, and the times are read from that engine. Then: what a request and an idle agent cost with many services.
 //!
 //! ```console
-//! # cargo build --release --bins && cargo bench -p gossipd-services --bench swarm [-- times | costs]
+//! # cargo build --release --bins && cargo bench -p gossipd-services --bench swarm [-- times | requests | costs]
 //! ```
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "benchmark")]
 
@@ -207,6 +207,9 @@ fn main() {
     let swarm = Side { api: engine.clone(), engine, node: "swarm4" };
     let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1" };
     let is_asked = |name: &str| std::env::args().any(|argument| argument == name);
+    if is_asked("requests") {
+        return compare("requests", [&swarm, &ours], 3 * ROUNDS, Side::requests);
+    }
     if !is_asked("costs") {
         compare("a new service", [&swarm, &ours], FIRST_TASK_ROUNDS, Side::first_tasks);
         compare("in an overlay network", [&swarm, &ours], ROUNDS, Side::round_in_overlay);
