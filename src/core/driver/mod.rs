@@ -274,9 +274,9 @@ impl<R: Requesters> Driver<R> {
             Effect::StoreSpec { slot, spec } if self.queue.keep_spec(slot, &spec) => {
                 self.steps.push_front(Step::Command(Command::SpecStored { slot, spec }));
             }
-            Effect::StoreSpec { slot, spec } => self.queue.store_spec(slot, InSlot::Entry(spec)),
+            Effect::StoreSpec { slot, spec } => self.queue.store_spec(now.mono, slot, InSlot::Entry(spec)),
             Effect::DeleteSpec { slot, deleted_at } => {
-                self.queue.store_spec(slot, deleted_at.map_or(InSlot::Nothing, InSlot::Deleted));
+                self.queue.store_spec(now.mono, slot, deleted_at.map_or(InSlot::Nothing, InSlot::Deleted));
             }
             Effect::StoreDelta { delta, history } => self.queue.store_delta(delta, history),
             Effect::Event(Event::Health(health)) => {
@@ -369,7 +369,7 @@ impl<R: Requesters> Driver<R> {
         }
 
         self.actions.extend(self.gate.next_write(now.mono).map(Action::StoreGeneration));
-        self.actions.extend(self.queue.next_batch(now.mono).map(Action::Store));
+        self.actions.extend(self.queue.next_batch(now.mono, self.node.owes_acks(now)).map(Action::Store));
         if !self.is_boot_stored && !self.node.is_disk_behind() {
             self.is_boot_stored = true;
             self.actions.push_back(Action::StoreBoot);

@@ -1,6 +1,7 @@
 //! The queue between the node and its disk. The node never waits: changes are collected here, and written one [`Batch`] at a time.
 //!
-//! - Spec entries of other nodes: only the newest one of each slot is written. This node acknowledges it after the write.
+//! - Spec entries of other nodes: only the newest one of each slot is written, after [`LINGER`] unless a member waits for it. This node
+//!   acknowledges it after the write.
 //! - Own spec entries and endpoints: they take effect only after the write. `node::endpoints::draft` has the exceptions.
 //! - After a failed write there is one attempt every second until the disk accepts a write, even if nothing else waits.
 //!   So the finding `storage` ends by itself.
@@ -17,6 +18,8 @@ use crate::record::Version;
 use crate::wire::endpoint_delta::{Delta, VersionRef};
 use crate::wire::signed_spec::SignedSpec;
 
+/// How long an entry of another node waits for further changes to share its sync. Entries come in groups, such as the parts of a service.
+const LINGER: Duration = Duration::from_millis(30);
 /// Time between two attempts to write to a disk that refuses.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long after a refused write the disk counts as failing. A full disk takes some small writes between refusals.
@@ -81,6 +84,8 @@ pub(super) struct WriteQueue<R: Requesters> {
     storing: Option<Changes<R>>,
     /// The own spec entries of the last batch, by slot, until the next batch begins.
     just_stored: BTreeMap<u64, SignedSpec>,
+    /// Until when the waiting entries of other nodes may linger.
+    linger_until: Instant,
     /// The time of the next attempt, if the last one has failed.
     retry: Option<Instant>,
     /// Until when the disk counts as failing.
@@ -95,6 +100,7 @@ impl<R: Requesters> WriteQueue<R> {
             waiting: Changes::new(),
             storing: None,
             just_stored: BTreeMap::new(),
+            linger_until: Instant::ZERO,
             retry: None,
             failing_until: None,
             is_announced: false,
@@ -102,7 +108,10 @@ impl<R: Requesters> WriteQueue<R> {
     }
 
     /// Stores another node's spec entry in `slot`, or deletes the one in it.
-    pub(super) fn store_spec(&mut self, slot: u64, new: InSlot<Arc<SignedSpec>>) {
+    pub(super) fn store_spec(&mut self, now: Instant, slot: u64, new: InSlot<Arc<SignedSpec>>) {
+        if self.waiting.specs.is_empty() {
+            self.linger_until = now + LINGER;
+        }
         self.waiting.specs.insert(slot, new);
     }
 
@@ -159,8 +168,9 @@ impl<R: Requesters> WriteQueue<R> {
 
     /// When time alone changes something.
     pub(super) fn due(&self) -> Option<Instant> {
-        let retry = self.retry.filter(|_| self.storing.is_none());
-        retry.into_iter().chain(self.failing_until).min()
+        let lingering = (!self.waiting.specs.is_empty()).then_some(self.linger_until);
+        let batch = self.retry.or(lingering).filter(|_| self.storing.is_none());
+        batch.into_iter().chain(self.failing_until).min()
     }
 
     /// Whether the disk fails, if that has changed since the last call.
@@ -170,9 +180,11 @@ impl<R: Requesters> WriteQueue<R> {
         (std::mem::replace(&mut self.is_announced, is_failing) != is_failing).then_some(is_failing)
     }
 
-    /// The batch that the caller has to store now.
-    pub(super) fn next_batch(&mut self, now: Instant) -> Option<Batch> {
-        let is_due = self.retry.map_or_else(|| !self.waiting.is_empty(), |at| now >= at);
+    /// The batch that the caller has to store now. `is_awaited`: a member waits for entries to be stored.
+    pub(super) fn next_batch(&mut self, now: Instant, is_awaited: bool) -> Option<Batch> {
+        let has_own = !self.waiting.own_specs.is_empty() || self.waiting.has_tables();
+        let has_others = !self.waiting.specs.is_empty() && (is_awaited || now >= self.linger_until);
+        let is_due = self.retry.map_or(has_own || has_others, |at| now >= at);
         if self.storing.is_some() || !is_due {
             return None;
         }

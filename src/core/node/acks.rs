@@ -272,6 +272,11 @@ impl Acks {
         }
     }
 
+    /// Whether a member waits for entries to be on this node's disk.
+    pub(super) fn are_owed(&self, now: Now) -> bool {
+        self.owed.values().any(|owed| now.mono < owed.until)
+    }
+
     /// The entry in a slot is on the disk: answers the questions that have waited for it.
     pub(super) fn spec_stored(&mut self, core: &mut Context, members: &MemberList, spec: &Spec, slot: u64) {
         self.owed.retain(|(id, nonce), Owed { to, versions, .. }| {

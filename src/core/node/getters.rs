@@ -141,6 +141,11 @@ impl Node {
         }
     }
 
+    /// Whether a member waits for spec entries to be on this node's disk.
+    pub fn owes_acks(&self, now: Now) -> bool {
+        self.acks.are_owed(now)
+    }
+
     /// Whether an RPC to a member may use a connection of an earlier RPC. A probe needs the kernel's answer to a new connection.
     pub fn may_reuse_connection(&self, id: RpcId, peer: NodeId) -> bool {
         let is_fit =
