@@ -117,6 +117,11 @@ pub(crate) fn watch(place: &Place) -> UnixStream {
 
 /// Parses a line of the event stream.
 pub(crate) fn parse_event(line: &str) -> Option<Event> {
+    // A burst has 200 lines for each node. Unoptimised, a parser of JSON takes more time for them than all daemons.
+    if line.contains(r#""topic":"endpoints""#) {
+        let (_, task) = line.split_once(r#""old":null"#)?.1.split_once(r#""task":""#)?;
+        return Some(Event::Published(task.split_once('"')?.0.to_owned()));
+    }
     let line: Value = serde_json::from_str(line).ok()?;
     if line["type"] != "change" {
         return None;
@@ -125,7 +130,6 @@ pub(crate) fn parse_event(line: &str) -> Option<Event> {
     let text = |key: &str| new[key].as_str().map(str::to_owned);
     match line["topic"].as_str()? {
         "specs" if new["field"] == "label" => Some(Event::Changed(text("value")?)),
-        "endpoints" if old.is_null() => Some(Event::Published(text("task")?)),
         "members" => match new["status"].as_str()? {
             "suspect" => Some(Event::Suspected(text("hostname")?)),
             "down" => Some(Event::Failed(text("hostname")?)),
