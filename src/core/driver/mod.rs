@@ -304,7 +304,8 @@ impl<R: Requesters> Driver<R> {
         self.leases.rows_stored(leases.keys());
         self.leases.retry_overdue();
         for (slot, new) in specs {
-            if let InSlot::Entry(spec) = new {
+            // An own entry of the same batch has overwritten it. The node stores the later of both again.
+            if let (InSlot::Entry(spec), false) = (new, self.queue.has_own_spec(slot)) {
                 self.steps.push_back(Step::Command(Command::SpecStored { slot, spec }));
             }
         }

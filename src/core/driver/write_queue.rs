@@ -124,6 +124,11 @@ impl<R: Requesters> WriteQueue<R> {
         is_stored
     }
 
+    /// Whether the last batch has put an own entry in `slot`.
+    pub(super) fn has_own_spec(&self, slot: u64) -> bool {
+        self.just_stored.contains_key(&slot)
+    }
+
     /// Stores own spec entries. Gives them back if too many wait.
     pub(super) fn store_own_specs(&mut self, specs: PendingSpecs<R>) -> Option<PendingSpecs<R>> {
         if self.waiting.own_specs.len() >= OWN_SPECS_MAX {
