@@ -46,7 +46,8 @@ pub(super) enum FaultKind {
 
 impl FaultKind {
     /// The kinds that real clusters have most often are in it twice.
-    pub(super) const ALL: [Self; 29] = [
+    pub(super) const ALL: [Self; 30] = [
+        Self::Loss,
         Self::Kill,
         Self::AnnouncedRestart,
         Self::Pause,
@@ -85,7 +86,7 @@ impl Draft {
         let mut kinds = self.fault_kinds.clone();
         kinds.shuffle(&mut self.rng);
         kinds.truncate(self.one_of(&[1, 2, usize::MAX]));
-        let lasting_percent = self.one_of(&[0, 0, 30, 70]);
+        let lasting_percent = self.one_of(&[0, 30, 70]);
         // The deadlines for a single fault are the tightest.
         let count = if self.chance(30) { 1 } else { self.around(2..12) };
         let mut hosts = Vec::new();
@@ -107,8 +108,19 @@ impl Draft {
 
     /// Adds one fault again and again from `at_us` on, as a crash loop or a loose cable does. Returns when the last fault ends.
     pub(super) fn repetition(&mut self, mut at_us: u64) -> u64 {
-        let kinds = if self.chance(50) { self.fault_kinds.clone() } else { vec![FaultKind::Freeze, FaultKind::Split] };
-        let (kind, hosts) = (self.one_of(&kinds), self.some_hosts());
+        let (kinds, hosts) = match self.below(3) {
+            0 => (self.fault_kinds.clone(), self.some_hosts()),
+            1 => (vec![FaultKind::Freeze, FaultKind::Split], self.some_hosts()),
+            // A bad release has reached all machines but one.
+            _ => {
+                let spared = self.any_host();
+                (
+                    vec![FaultKind::Kill, FaultKind::AnnouncedRestart],
+                    (0..self.nodes).filter(|host| *host != spared).collect(),
+                )
+            }
+        };
+        let kind = self.one_of(&kinds);
         // Mostly about as long as the nodes need for a verdict.
         let verdict_us = micros(self.plan.config().late_answer) + 500 * MS;
         let on_us = if self.chance(60) {

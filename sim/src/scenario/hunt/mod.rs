@@ -102,7 +102,7 @@ pub(super) fn draw(plan: Plan) -> Plan {
 impl Draft {
     /// Adds a storm and a calm. Returns when the calm ends.
     fn round(&mut self, at_us: u64, settle_us: u64) -> u64 {
-        let is_repetition = self.chance(15);
+        let is_repetition = self.chance(22);
         let storm = at_us..if is_repetition {
             self.repetition(at_us)
         } else {

@@ -91,7 +91,7 @@ impl Draft {
             WorkKind::Doctor => self.call(host, at_us, CallKind::Doctor),
             WorkKind::Certificates if self.chance(70) => self.call(host, at_us, CallKind::RenewCertificate),
             WorkKind::Certificates => self.call(host, at_us, CallKind::JoinAgain),
-            WorkKind::CaRotation if self.chance(30) => self.call(manager, at_us, CallKind::RotateCa),
+            WorkKind::CaRotation if self.chance(30) => self.rotation(manager, host, at_us),
             WorkKind::ServiceOutage => self.outage(host, at_us),
             kind => self.spec_change(kind, host, at_us),
         }
@@ -136,6 +136,16 @@ impl Draft {
             let (by, setting) = (self.below(self.managers), self.setting(WorkKind::Availability));
             let at_us = self.within(at_us..at_us + within_us);
             self.set(by, subject, at_us, setting);
+        }
+    }
+
+    /// A CA rotation. Its steps are a second apart, and `host` may be replaced between them.
+    fn rotation(&mut self, manager: usize, host: usize, at_us: u64) {
+        self.call(manager, at_us, CallKind::RotateCa);
+        if host != manager && self.chance(50) {
+            let at_us = self.within(at_us..at_us + 3 * SECOND_US);
+            let time = at_us..at_us + self.around(10 * MS..SECOND_US);
+            self.add(What::Crash { disk: Disk::Wiped, new_address: false }, vec![host], time);
         }
     }
 
