@@ -152,7 +152,9 @@ impl World {
             if !self.is_running(host) || self.host(host).process() != run.process {
                 continue;
             }
-            let due_us = self.quiet_since(host).map(|since_us| since_us.max(run.at_us) + 2 * micros(WINDOW));
+            // After its window, a test waits three round trips for the counted datagrams. A round trip ends within the window.
+            let window_us = |since_us: u64| since_us.saturating_sub(run.at_us) + micros(WINDOW);
+            let due_us = self.quiet_since(host).map(|since_us| run.at_us + 4 * window_us(since_us));
             let is_overdue = due_us.is_some_and(|due_us| self.now_us() >= due_us);
             self.promise(Rule::Late, !is_overdue, |_| {
                 format!("doctor on {host} has not ended since {}", span(run.at_us))
