@@ -1,7 +1,7 @@
 //! The TCP server between nodes: accepts connections within limits, and passes requests on.
 //!
 //! RPCs of members go to the protocol task; join, renewal and manager requests go to `security::join`; calls to programs go to
-//! `programs::calls`. The connection of an RPC stays for further RPCs, as `net::kept` describes.
+//! `programs::calls`. A connection can stay for further RPCs, as `net::kept` describes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::iter;
@@ -107,7 +107,9 @@ pub(in crate::agent) async fn serve(
                 };
                 metrics::connection(if matches!(handled, Handled::Failed) { "failed" } else { "served" });
                 if let Handled::Open(mut request) = handled {
-                    if let Ok(_permit) = kept.try_acquire() {
+                    if request.is_kept()
+                        && let Ok(_permit) = kept.try_acquire()
+                    {
                         drop(slot);
                         serve_further(&mut request, from, &service.core, revocations).await;
                     }

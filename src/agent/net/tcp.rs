@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::tls::{WRONG_CA, is_standby, peer_of};
+use super::tls::{ALPN_KEPT, WRONG_CA, is_standby, peer_of};
 
 /// Time limit of the TCP handshake.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -360,7 +360,8 @@ impl Connection {
     /// Returns the connection if the other side takes a further RPC on it. `timeout_after` limits this question and the RPC together.
     pub(crate) async fn reuse(mut self, timeout_after: Duration) -> Option<Self> {
         self.ends = Instant::now() + timeout_after.min(TIMEOUT_MAX);
-        let is_valid = !is_expired(self.stream.get_ref().1.peer_certificates());
+        let tls = self.stream.get_ref().1;
+        let is_valid = tls.alpn_protocol() == Some(ALPN_KEPT) && !is_expired(tls.peer_certificates());
         (is_valid && self.exchange(Topic::Ping, &[]).await.is_ok()).then_some(self)
     }
 
@@ -435,6 +436,11 @@ impl Request {
     /// [`StreamError`].
     pub(crate) async fn answer(&mut self, body: &[u8]) -> Result<(), StreamError> {
         write_message(&mut self.stream, self.topic, body, MESSAGE_DEADLINE).await
+    }
+
+    /// Whether the client wants the connection to stay.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.stream.get_ref().1.alpn_protocol() == Some(ALPN_KEPT)
     }
 
     /// Waits until the client announces a further RPC. Returns whether it has done so in time, and may.

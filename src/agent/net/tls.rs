@@ -27,6 +27,9 @@ use zeroize::Zeroize as _;
 /// The ALPN protocol name, for the messages of `wire::rpc` and `wire::join_rpc`.
 const ALPN: &[u8] = b"gossipd/1";
 
+/// The same messages, on a connection that stays for further RPCs. A server of an earlier protocol chooses [`ALPN`].
+pub(super) const ALPN_KEPT: &[u8] = b"gossipd/1+kept";
+
 /// The server presented a CA other than the token's.
 pub(crate) const WRONG_CA: &str = "the CA's digest is not the token's";
 
@@ -138,6 +141,8 @@ pub(crate) struct Configs {
     pub server: Arc<ServerConfig>,
     /// For outgoing connections.
     pub client: Arc<ClientConfig>,
+    /// For outgoing connections that are to stay.
+    pub keeping_client: Arc<ClientConfig>,
 }
 
 /// The configurations of a member with this certificate and key. It trusts the CAs in `cas`; `ca_certificate` has
@@ -162,7 +167,7 @@ pub(crate) fn member<'a>(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain.clone(), private_key(key))?;
-    server.alpn_protocols = vec![ALPN.to_vec()];
+    server.alpn_protocols = vec![ALPN_KEPT.to_vec(), ALPN.to_vec()];
     // A resumed session could outlive its certificate.
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
@@ -172,7 +177,9 @@ pub(crate) fn member<'a>(
         .with_client_auth_cert(chain, private_key(key))?;
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.resumption = rustls::client::Resumption::disabled();
-    Ok(Configs { server: Arc::new(server), client: Arc::new(client) })
+    let mut keeping = client.clone();
+    keeping.alpn_protocols.clone_from(&server.alpn_protocols);
+    Ok(Configs { server: Arc::new(server), client: Arc::new(client), keeping_client: Arc::new(keeping) })
 }
 
 /// The configuration of a joiner: it has no certificate, and trusts only the CA with this digest.

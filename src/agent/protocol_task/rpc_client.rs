@@ -97,7 +97,8 @@ impl RpcClient {
             Some(peer) => self.kept.turn((to, peer)).await,
             None => None,
         };
-        let config = Arc::clone(&self.configs.borrow().client);
+        let configs = Arc::clone(&self.configs.borrow());
+        let config = Arc::clone(if turn.is_some() { &configs.keeping_client } else { &configs.client });
         let failed = |error: StreamError| {
             tracing::debug!(%to, %error, "RPC failed");
             if error.outcome() != RpcError::Untrusted {

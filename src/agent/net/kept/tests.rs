@@ -74,7 +74,7 @@ impl Lab {
 
     /// Returns whether the request was answered.
     async fn ask(&self, text: &str) -> bool {
-        let config = Arc::clone(&self.configs.borrow().client);
+        let config = Arc::clone(&self.configs.borrow().keeping_client);
         let open = async |left| Connection::open(self.addr, config, left).await;
         let Some(mut turn) = self.kept.turn((self.addr, ID)).await else {
             return open(TIMEOUT_MAX).await.unwrap().ask(Topic::Rpc, text.as_bytes()).await.is_ok();
