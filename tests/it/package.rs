@@ -293,6 +293,7 @@ cat "$0/builds"; tar -tf "$0"/packages/*.tar.gz | grep '/bin/.'
 "#;
 
 #[test]
+#[ignore = "needs sed, tar and gzip"]
 fn simulator_is_built_and_in_the_tarball_unless_an_option_leaves_it_out() {
     let build = |options: &[&str]| {
         let dir = tempfile::tempdir().unwrap();
