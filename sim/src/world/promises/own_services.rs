@@ -2,6 +2,7 @@
 
 use gossipd::record::network::EndpointState;
 
+use super::calm::Harm;
 use crate::checks::Rule;
 use crate::report::units::span;
 use crate::scenario::service_workload::{ServiceKind, TURN_US};
@@ -26,7 +27,10 @@ impl World {
         let is_enabled = endpoint.is_some_and(|endpoint| endpoint.state == EndpointState::Enabled);
         // Services act once in a turn, and a node that takes a new generation pauses for up to another turn.
         let needs_us = 2 * TURN_US + if kind == ServiceKind::Leased { GRACE_US } else { u64::from(FALL) * TURN_US };
-        let since_us = life.since_us.max(quiet_us).max(confirmed_us.unwrap_or_default());
+        // A registration that has waited for the disk takes effect even if its program has ended, and then has its grace time.
+        let troubles = self.disturbances(Harm::Disk).filter(|fault| fault.hits(host) && kind == ServiceKind::Leased);
+        let stored_us = confirmed_us.max(troubles.filter_map(|fault| fault.to_us).max());
+        let since_us = life.since_us.max(quiet_us).max(stored_us.unwrap_or_default());
 
         let is_judged = (confirmed_us.is_some() || !life.is_running) && services.session.asked.is_none();
         let is_held = self.host(host).driver().is_some_and(|driver| driver.paused_until().is_some());
