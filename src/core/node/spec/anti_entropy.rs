@@ -16,6 +16,7 @@ use crate::node::context::{Context, RpcPurpose, SpecComparison};
 use crate::node::events::Peer;
 use crate::node::members::member_list::MemberList;
 use crate::node::time::Now;
+use crate::record::spec::{CaPhase, CaStep, SpecValue};
 use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Digest, Reply, Request};
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, buckets};
@@ -71,12 +72,24 @@ pub(in crate::node) enum Received {
     End(Option<ComparedPiece>),
 }
 
+/// The entries of a message, which are grouped by signer, with the steps of CA rotations first: they decide which signatures count.
+/// A step that introduces a CA comes before the end of an earlier rotation, which would end the trust in that CA.
+fn in_order_of_proof(batches: Vec<Batch>) -> VecDeque<SignedSpec> {
+    let mut specs: Vec<_> = batches.into_iter().flat_map(Batch::into_specs).collect();
+    specs.sort_by_cached_key(|signed| match signed.entry().map(|entry| entry.value) {
+        Ok(SpecValue::Ca(CaStep { phase: CaPhase::Trust, .. })) => 0,
+        Ok(SpecValue::Ca(_)) => 1,
+        _ => 2,
+    });
+    specs.into()
+}
+
 impl Spec {
     // ---- received entries ----------------------------------------------------------------------------------------
 
     /// Another node has pushed entries. They wait until [`Spec::next_received`] returns them.
     pub(in crate::node) fn pushed(&mut self, specs: Vec<Batch>) {
-        let specs = specs.into_iter().flat_map(Batch::into_specs).collect();
+        let specs = in_order_of_proof(specs);
         self.received.0.push_back(Message { specs, reply: None, is_news: true });
     }
 
@@ -212,7 +225,7 @@ impl Spec {
         until: u64,
     ) {
         self.compared_at = Some(now.mono);
-        let specs: VecDeque<_> = specs.into_iter().flat_map(Batch::into_specs).collect();
+        let specs = in_order_of_proof(specs);
         let is_full = specs.len().max(wanted.len()) >= SPECS_AT_ONCE;
         let listed_max = if is_full { comparison.listed_max / 2 } else { comparison.listed_max * 2 };
         let listed_max = listed_max.clamp(SPECS_AT_ONCE, LISTED_AT_ONCE);
