@@ -108,10 +108,11 @@ impl Node {
     pub(super) fn own_specs_stored(&mut self, now: Now, stored: Vec<SignedSpec>) {
         for signed in stored {
             let slot = signed.slot();
-            if !self.handle_spec(now, signed, News::Own)
+            if !self.handle_spec(now, signed.clone(), News::Own)
                 && let Some(slot) = slot
             {
                 self.spec.correct_disk(&mut self.core, slot);
+                self.spec.keep_overtaken(slot, signed);
             }
         }
     }

@@ -292,6 +292,11 @@ impl Spec {
         }
     }
 
+    /// An entry that was made here was replaced on its way to the disk. It comes into force if the later entry turns out to be void.
+    pub(super) fn keep_overtaken(&mut self, slot: u64, signed: SignedSpec) {
+        self.replaced.keep(slot, Arc::new(signed));
+    }
+
     /// An entry is on the disk. A later one in its slot may not be yet.
     pub(super) fn stored(&mut self, slot: u64, spec: &Arc<SignedSpec>) {
         if self.unstored.get(&slot) == Some(spec) {
@@ -487,7 +492,7 @@ impl Spec {
         self.broadcasts.note_certificate(signed.certificate());
         self.replaced.note(hash, self.store.in_slot(&slot));
         let mut outcome = self.store.insert(held);
-        self.undo_void_entries(core, &mut outcome);
+        self.undo_void_entries(core, now, &mut outcome);
         if !core.config.has(Mutant::SkipStore) {
             self.store_entry(core, hash, signed);
         }

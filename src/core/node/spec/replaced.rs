@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::Spec;
 use super::store::{Outcome, StoredSpec};
+use super::{News, Spec};
 use crate::node::context::Context;
+use crate::node::time::Now;
 use crate::wire::signed_spec::{SignedSpec, slot_hash};
 
 /// Entries that are kept: the registers of some hundred services, in 1.5 MB.
@@ -25,10 +26,15 @@ impl Replaced {
             // A deletion was collected here, so the values before it must not return.
             return self.0.retain(|(other, _)| *other != slot);
         };
+        self.keep(slot, Arc::clone(&old.signed));
+    }
+
+    /// A later entry has replaced this entry.
+    pub(super) fn keep(&mut self, slot: u64, signed: Arc<SignedSpec>) {
         if self.0.len() == KEPT_MAX {
             self.0.pop_front();
         }
-        self.0.push_back((slot, Arc::clone(&old.signed)));
+        self.0.push_back((slot, signed));
     }
 
     fn latest_first(&self, slot: u64) -> impl Iterator<Item = &SignedSpec> {
@@ -38,7 +44,7 @@ impl Replaced {
 
 impl Spec {
     /// Puts the latest valid entry back into each slot whose entry has become void. Listeners see a single change.
-    pub(super) fn undo_void_entries(&mut self, core: &mut Context, outcome: &mut Outcome) {
+    pub(super) fn undo_void_entries(&mut self, core: &mut Context, now: Now, outcome: &mut Outcome) {
         for (slot, deleted_at) in std::mem::take(&mut outcome.removed) {
             let hash = slot_hash(&slot);
             let valid = |signed: &SignedSpec| self.check(&core.config, signed.clone()).ok().flatten();
@@ -51,7 +57,12 @@ impl Spec {
                 change.new = Some(Arc::clone(&earlier.spec));
             }
             self.store_entry(core, hash, Arc::clone(&earlier.signed));
+            let is_own = earlier.spec.timestamp.signer == core.me.id;
             self.store.insert(earlier);
+            // It may have been replaced before it was sent.
+            if is_own {
+                self.spread(core, now, hash, News::Own);
+            }
             // Another node may have an entry from between the two.
             self.compare_again(hash);
         }
