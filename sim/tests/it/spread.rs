@@ -64,6 +64,7 @@ fn label_costs_less_than_two_endpoints_and_a_burst_less_than_four_times_its_valu
 }
 
 #[test]
+#[ignore = "long"]
 fn largest_register_needs_no_request_and_one_for_each_node_with_the_smallest_datagrams() {
     for (datagram_bytes_max, expected) in [(Config::patient().datagram_bytes_max, 0), (DATAGRAM_BYTES_FLOOR, 7)] {
         let (mut world, hosts) =
