@@ -29,7 +29,8 @@ impl Rounds {
     /// For a rare change that operators wait for, such as a drain: from 4 ms on, for a quarter of a second.
     pub(in crate::node) const URGENT: Self = Self { pause: Duration::from_millis(4), count: 6 };
 
-    /// Nine announcements by each member miss one member in 5,000, whom only anti-entropy would reach. So a loss leads to more rounds.
+    /// A node that had to ask for a change announces the change in more rounds. The usual nine announcements of each node miss one
+    /// member in 5,000, and only anti-entropy would reach such a member.
     pub(in crate::node) const fn after(was_lost: bool) -> Self {
         if was_lost { Self { count: 6, ..Self::USUAL } } else { Self::USUAL }
     }

@@ -3,9 +3,9 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | `tree` | who sends a change to whom, and how many bytes a node may send |
+//! | `tree` | the members to which a node forwards a change, and the bytes that the node may send |
 //! | `announcements` | when a node tells random members what it has (IHAVE) |
-//! | `wants` | when it asks for what it lacks (IWANT) |
+//! | `wants` | when a node asks for a change that it lacks (IWANT) |
 //!
 //! `endpoints` and `spec` have the messages for their changes. Their anti-entropy finds what all announcements have missed.
 
