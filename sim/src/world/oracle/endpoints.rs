@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::Version;
-use gossipd::wire::endpoint_delta::Delta;
+use gossipd::wire::endpoint_delta::{Delta, Scope};
 
 use super::observed_endpoints::{RecordKey, TableId, hash_of, record_hash};
 use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
@@ -278,11 +278,17 @@ impl EndpointOracle {
         for change in &snapshot.changes {
             records.insert(*change.key.as_bytes(), change.body.as_ref().map(|body| hash_of(snapshot.scope, body)));
         }
+        // The last process may have stored a detach, and ended before that was in force.
+        let detached = records.iter().filter(|(_, hash)| snapshot.scope == Scope::Attachments && hash.is_none());
+        let detached: Vec<_> = detached.filter_map(|(key, _)| key.first().copied()).collect();
         for (key, hash) in records {
             table.put(key, hash, version);
         }
         table.version = table.version.max(version);
         table.contents.insert(version, table.content);
+        for network in detached {
+            self.clear((owner, network));
+        }
         self.changes += 1;
     }
 
