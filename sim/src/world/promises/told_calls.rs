@@ -66,8 +66,11 @@ impl World {
     pub(super) fn judge_goodbye(&mut self, host: HostId, is_acknowledged: bool) {
         let Some(identity) = self.host(host).identity() else { return };
         let knows = |other: HostId| {
+            // A member does not show a return before it has the new tables, so it cannot show the goodbye either.
+            let is_held = self.status(other, host).is_some_and(|status| status != Status::Ready)
+                && self.awaits_table(other, self.owner(host), true);
             let row = self.row(other, host).filter(|row| row.identity == identity);
-            row.and_then(|row| row.meta.as_ref()).is_some_and(|meta| meta.left || meta.maintenance_s > 0)
+            is_held || row.and_then(|row| row.meta.as_ref()).is_some_and(|meta| meta.left || meta.maintenance_s > 0)
         };
         let has_peer = self.running().any(|other| other != host && self.status(host, other) == Some(Status::Ready));
         let is_known = self.hosts().any(|other| other != host && knows(other));
