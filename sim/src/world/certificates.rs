@@ -29,6 +29,21 @@ impl World {
         stored.zip(anchors).is_some_and(|(stored, anchors)| stored.proof(&anchors, entry.timestamp.signer).is_err())
     }
 
+    /// Whether `host` got its certificate before a rotation that has not waited for it: `peer` has the step that introduces the new CA only
+    /// under that CA. Such a node has to join again (`docs/limits.md`).
+    pub(super) fn has_missed_rotation(&self, host: HostId, peer: HostId) -> bool {
+        let Some(anchors) = self.node(host).and_then(|node| Anchors::new(&node.authorities().trusted).ok()) else {
+            return false;
+        };
+        self.host(peer).stored_specs().any(|signed| {
+            signed.entry().is_ok_and(|entry| {
+                matches!(&entry.value, SpecValue::Ca(CaStep { phase: CaPhase::Trust, .. }))
+                    && signed.proof(&anchors, entry.timestamp.signer).is_err()
+                    && !self.is_unproven(peer, &entry)
+            })
+        })
+    }
+
     /// A new node gets the CAs of a running manager.
     pub(super) fn issue_first_certificate(&mut self, host: HostId) {
         let Some(manager) = self.running().find(|other| self.host(*other).is_manager()) else { return };
