@@ -165,9 +165,9 @@ impl Node {
     /// Other entries are in force. All that depends on them learns of it here: the disk, this node's certificate, listeners,
     /// the member list.
     fn specs_changed(&mut self, now: Now, outcome: Outcome) {
-        let Outcome { removed, changes } = outcome;
+        let Outcome { removed, changes, are_cas_changed } = outcome;
         self.spec.forget(&mut self.core, removed);
-        if changes.iter().any(|change| change.key.field == SpecField::Ca) {
+        if are_cas_changed || changes.iter().any(|change| change.key.field == SpecField::Ca) {
             self.spec.follow_cas();
             self.renew_signer(now);
             self.continue_rotation(now);

@@ -117,6 +117,8 @@ pub(in crate::node) struct Outcome {
     pub(in crate::node) removed: Vec<(Slot, Option<Hlc>)>,
     /// Keys that have another entry in force.
     pub(in crate::node) changes: Vec<EntryChange>,
+    /// Other CAs are trusted. A step of a rotation does that also if it arrives after a later step, and never comes into force.
+    pub(in crate::node) are_cas_changed: bool,
 }
 
 /// The CAs that spec entries have made trusted, as DER certificates.
@@ -615,6 +617,7 @@ impl SpecStore {
         let mut permissions = Permissions::default();
         entries.into_iter().for_each(|stored| permissions.apply(stored));
         let before = std::mem::replace(&mut self.permissions, permissions);
+        outcome.are_cas_changed |= before.cas != self.permissions.cas;
 
         let spec_of = |from: &Permissions, key: &SpecKey| from.in_force.get(key).map(|stored| Arc::clone(&stored.spec));
         let keys: BTreeSet<_> = before.in_force.keys().chain(self.permissions.in_force.keys()).cloned().collect();

@@ -122,6 +122,16 @@ fn node_that_joined_under_a_new_ca_trusts_it_also_if_the_step_to_use_it_arrives_
 }
 
 #[test]
+fn ca_is_trusted_also_if_its_step_arrives_after_a_later_step() {
+    for (later, trusted) in [((2, CaPhase::Use), &[1, 2][..]), ((3, CaPhase::Trust), &[1, 2, 3])] {
+        let mut harness = Harness::new();
+        assert!(harness.accepts(rotation_step(1, 2, 40, later.0, later.1)));
+        assert!(harness.accepts(rotation_step(1, 2, 30, 2, CaPhase::Trust)));
+        assert_eq!(harness.node.authorities().trusted, Vec::from_iter(trusted.iter().copied().map(ca_certificate)));
+    }
+}
+
+#[test]
 fn signature_under_the_later_ca_wins_in_any_order() {
     let old = drain_entry(1, 10, 3);
     let certified = old.verify(cluster(), &both_anchors(), id(2)).unwrap().certified;
