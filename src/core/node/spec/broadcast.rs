@@ -85,9 +85,13 @@ impl Broadcasts {
     }
 
     fn cover(&mut self, core: &mut Context, now: Now, slot: u64, range: RingRange) {
+        self.enqueue(slot, range);
+        self.schedule(core, now);
+    }
+
+    fn enqueue(&mut self, slot: u64, range: RingRange) {
         if self.queue.len() < QUEUE_MAX {
             self.queue.push_back((slot, range));
-            self.schedule(core, now);
         }
     }
 }
@@ -189,8 +193,8 @@ impl Spec {
                 continue;
             }
             self.broadcasts.announcements.add(core, now, slot, rounds);
-            if news == News::Own && self.broadcasts.queue.len() < QUEUE_MAX {
-                self.broadcasts.queue.push_back((slot, RingRange::up_to(core.me.id)));
+            if news == News::Own {
+                self.broadcasts.enqueue(slot, RingRange::up_to(core.me.id));
             }
         }
 
