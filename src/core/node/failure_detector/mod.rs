@@ -250,6 +250,10 @@ impl Detector {
             self.history.false_down(id, now.mono);
         }
         self.history.false_suspicion(id, now.mono, is_late);
+        // A refutation is an answer, also for a probe that began before the suspicion of another member.
+        if let Some(probe) = self.probes.get_mut(&id) {
+            probe.silent_since = now.mono;
+        }
         if heartbeat::is_partner(core, members, now, id) || self.heartbeats.contains(id) {
             self.test_answers(core, members, now, id);
         }
