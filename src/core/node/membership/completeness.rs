@@ -54,9 +54,12 @@ pub(super) struct Completeness {
 
 impl Members {
     /// What this node tells the requester of a sync.
-    pub(super) fn readiness(&self, core: &Context) -> Readiness {
+    pub(super) fn readiness(&self, parts: &Parts<'_>, requester: NodeId) -> Readiness {
+        let (core, store) = (&*parts.core, parts.endpoints.store());
         if core.is_complete {
-            Readiness::Complete
+            // With equal digests, no comparison follows that could tell of an awaited network.
+            let awaits_tables = core.awaited_networks.iter().any(|network| store.is_attached(*network, requester));
+            if awaits_tables { Readiness::Waiting } else { Readiness::Complete }
         } else if self.known.is_empty() && !core.phase.is_joined() {
             Readiness::New
         } else {

@@ -373,7 +373,7 @@ impl Members {
         // Another process may have had the requester's id and version. Digests do not show that.
         let has_other = self.list.signed_meta(peer.id).is_some_and(|known| known.signature != signature);
         let differs = has_other || digest != Some(self.digest(parts.core).to_be_bytes());
-        let endpoints = self.readiness(parts.core).mark(parts.endpoints.digest(peer.id));
+        let endpoints = self.readiness(parts, peer.id).mark(parts.endpoints.digest(peer.id));
         let specs = parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
         let is_long = self.list.len() >= if digest.is_some() { WHOLE_LIST_MAX } else { FIRST_LIST_MAX };
         if differs && is_long && protocol >= Request::BUCKETS_PROTOCOL {
