@@ -22,8 +22,12 @@ impl World {
         let now_us = self.now_us();
         for table in self.oracle.endpoints.tables().collect::<Vec<_>>() {
             let content = self.oracle.endpoints.content(table);
+            // What an owner writes before it has joined, it cannot send yet.
+            let owner = self.oracle.members.host(table.0 as usize);
+            let joining = owner.filter(|owner| self.node(*owner).is_some_and(|node| !node.is_joined()));
+            let unsent_us = joining.map_or(u64::MAX, |owner| self.host(owner).started_us());
             let known = self.promises.contents.entry(table).or_insert((content, now_us));
-            *known = if known.0 == content { *known } else { (content, now_us) };
+            *known = if known.0 == content && known.1 < unsent_us { *known } else { (content, now_us) };
         }
         for host in self.hosts() {
             if look.quiet.contains_key(&host) {
@@ -95,7 +99,7 @@ impl World {
         let was_down = self
             .promises
             .given_up_us
-            .range((member, 1)..=(member, u64::MAX))
+            .range((member, 0)..=(member, u64::MAX))
             .any(|(_, at_us)| *at_us + RPC_US > written_us || was_away(*at_us));
         let is_up =
             !was_down && self.status(observer, owner).is_some_and(Status::is_up) && self.quiet_since(owner).is_some();
