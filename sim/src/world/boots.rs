@@ -60,6 +60,8 @@ impl World {
             let is_new = |scope: &Scope| {
                 node.unstored_deltas().any(|delta| delta.scope == *scope)
                     || tables.version(*scope, id) > self.oracle.endpoints.version((owner, scope_number(*scope)))
+                    // A backup may bring back a table that was lost.
+                    || self.oracle.endpoints.content((owner, scope_number(*scope))).1 == 0
             };
             let new: Vec<_> = own_scopes(tables).filter(is_new).collect();
             for whole in new.into_iter().filter_map(|scope| tables.delta_since(scope, id, Version::NONE)) {
