@@ -79,7 +79,8 @@ impl World {
         // An isolated node gives up no member.
         let is_isolated = |host: &HostId| self.host(*host).driver().is_some_and(|driver| driver.view().is_isolated);
         let judging: Vec<_> = hosts.iter().copied().filter(|host| !is_isolated(host)).collect();
-        self.checks.lost_tables(endpoints.lost_shown_by(&judging), endpoints.lost_us().len());
+        let is_running = |owner: u32| self.oracle.members.running(owner as usize).is_some();
+        self.checks.lost_tables(endpoints.lost_shown_by(&judging, is_running), endpoints.lost_us().len());
         self.check_address_conflicts(hosts);
         self.check_digests(1, usize::MAX);
     }
