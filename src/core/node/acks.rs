@@ -40,9 +40,6 @@ const ROUND: Duration = Duration::from_millis(20);
 const FIRST: Duration = Duration::from_millis(5);
 /// Longest time between two rounds when all members have been asked. It starts with [`FIRST`] and doubles.
 const RETRY_MAX: Duration = Duration::from_millis(320);
-/// When the time between two rounds has reached this, members get deletions again. Anti-entropy brings none to a member
-/// without the deleted value.
-const DELETIONS_AFTER: Duration = FIRST.saturating_mul(8);
 /// Time-out of a question over TLS.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a report of [`Command::Applied`](super::Command::Applied) counts.
@@ -113,8 +110,9 @@ impl Wait {
     fn ask(&self, parts: &mut Parts<'_>, members: &MemberList, id: NodeId, nonce: u32) {
         let Some(member) = members.get(id) else { return };
         let (to, tcp_only) = (member.swim.identity, member.tcp_only);
+        // Anti-entropy brings no deletion to a member without the deleted value. In the early rounds, the deletion may still be on its way.
         if let AckSubject::Specs(versions) = &self.subject
-            && self.retry >= DELETIONS_AFTER
+            && self.retry == RETRY_MAX
         {
             parts.spec.send_deletions(parts.core, to, tcp_only, versions);
         }

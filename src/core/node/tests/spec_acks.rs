@@ -79,3 +79,23 @@ fn early_question_is_answered_when_the_disk_has_the_entry() {
         assert_eq!(datagram_count(&drain(&mut harness.node)), answers);
     }
 }
+
+#[test]
+fn awaited_deletion_is_sent_again_only_when_the_first_copy_has_had_its_time() {
+    let mut harness = Harness::new();
+    let value = SpecValue::Label("zone".into(), None);
+    let deletion = sign_spec(&manager_credential(2), Hlc::from_ms(NOW.unix_ms), Subject::Node(id(1)), value);
+    harness.receive_spec(&deletion);
+    let (slot, timestamp) = (deletion.slot().unwrap(), deletion.entry().unwrap().timestamp);
+    let nonce = harness.node.handle_await_spec_acks(NOW, vec![SpecVersion { slot, timestamp, ca: 0 }]).unwrap();
+
+    let mut copies_until = |ms| {
+        while let Some(mono) = harness.node.core.timers.due(Alarm::Acks(nonce)).filter(|due| *due < after(ms).mono) {
+            harness.node.core.timers.stop(Alarm::Acks(nonce));
+            harness.node.handle_alarm(Now { mono, ..NOW }, Alarm::Acks(nonce));
+        }
+        harness.node.stats().sent().find(|(kind, _)| *kind == PacketKind::Specs).unwrap().1.datagrams
+    };
+    assert_eq!(copies_until(300), 0);
+    assert!(copies_until(400) > 0);
+}
