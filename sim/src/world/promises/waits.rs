@@ -207,7 +207,10 @@ impl World {
                 let holds = self.oracle.endpoints.is_attached(self.owner(host), scope_number(version.scope))
                     && (host == wait.by.host
                         || self.row(host, wait.by.host).is_some_and(|row| row.status != Status::Left));
-                let is_unapplied = self.report_of(host).is_some_and(|report| {
+                // A node that starts may get a table only after the deletion of all its records. Then there is nothing to apply.
+                let table = (self.owner(wait.by.host), scope_number(version.scope));
+                let is_news = node.is_complete() || self.oracle.view(host).endpoints().content(table).1 > 0;
+                let is_unapplied = self.report_of(host).filter(|_| is_news).is_some_and(|report| {
                     report.at_us < *written_us && report.revision.is_some_and(|revision| revision < node.revision())
                 });
                 let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
