@@ -321,6 +321,10 @@ impl Members {
     }
 
     pub(in crate::node) fn announce_address(&mut self, parts: &mut Parts<'_>, now: Now) {
+        // A new generation would look like a return.
+        if parts.core.phase.is_leaving() {
+            return;
+        }
         let me = parts.core.me;
         let generations = &mut self.generations;
         if generations.next_addr.take_if(|addr| *addr == me.addr).is_some() || generations.next_addr.is_none() {
