@@ -288,7 +288,8 @@ impl World {
         let known = view.specs().map(|(_, observed)| observed).filter(|observed| observed.since_us <= started_us);
         // A sync with a third node may have brought a value after the peer has looked for values to delete.
         let is_contested = |spec: &SpecEntry| {
-            spec.is_deletion() && self.running().any(|third| third != host && !self.holds(third, spec))
+            let value = self.oracle.view(host).spec(&spec.key());
+            spec.is_deletion() && value.is_some_and(|value| value.since_us > started_us)
         };
         let is_missing =
             |spec: &SpecEntry| !self.holds(host, spec) && !is_contested(spec) && !self.is_unproven(peer, spec);
