@@ -44,6 +44,12 @@ impl World {
         })
     }
 
+    /// Whether `host` still trusts a CA whose rotation had ended when `admitted` got its certificate. Only the last step lets `admitted` accept
+    /// the entries that were signed again (`docs/limits.md`).
+    pub(super) fn lacks_last_ca_step(&self, host: HostId, admitted: HostId) -> bool {
+        self.host(host).trust.trusted.first() < self.host(admitted).trust.trusted.first()
+    }
+
     /// A new node gets the CAs of a running manager.
     pub(super) fn issue_first_certificate(&mut self, host: HostId) {
         let Some(manager) = self.running().find(|other| self.host(*other).is_manager()) else { return };

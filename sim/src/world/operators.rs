@@ -280,7 +280,7 @@ impl World {
         self.log(host, || "has joined".to_owned());
         let members = &self.oracle.members;
         let Some(peer) = members.find(with).and_then(|member| members.host(member)) else { return };
-        if self.is_cloned(peer) || self.has_missed_rotation(host, peer) {
+        if self.is_cloned(peer) || self.has_missed_rotation(host, peer) || self.lacks_last_ca_step(peer, host) {
             return;
         }
         let started_us = self.host(host).started_us();
