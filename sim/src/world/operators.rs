@@ -131,7 +131,9 @@ impl World {
         self.judge_confirmation(host, &made);
         let mut awaited = Vec::new();
         for spec in made.iter().filter_map(|signed| signed.entry().ok()) {
-            let holds = self.holds(host, &spec);
+            // A node that has missed a rotation cannot sign, and tells its operator so.
+            let trust = &self.host(host).trust;
+            let holds = self.holds(host, &spec) || !trust.trusted.contains(&trust.in_use);
             self.checks.accepted(host, holds, &spec);
             if self.host_mut(host).own_writes.awaited.remove(&spec.timestamp) {
                 awaited.push(Arc::new(spec));

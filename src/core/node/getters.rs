@@ -349,9 +349,8 @@ impl Node {
         let (own, mut all) =
             (self.core.me.id, self.spec.authorities(&self.members.own_member(&self.core), self.members.list()));
         // A node with incomplete lists may not list a member that lacks the step. So the node names itself as waiting, which holds the rotation.
-        if let Some(change) =
-            all.change.as_mut().filter(|change| !self.core.is_complete && !change.waiting.contains(&own))
-        {
+        let may_lack_members = !self.core.is_complete || self.members.will_list_known(&self.core, &self.spec);
+        if let Some(change) = all.change.as_mut().filter(|change| may_lack_members && !change.waiting.contains(&own)) {
             change.waiting.push(own);
         }
         all

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gossipd::node::{SpecChange, SpecChangeError};
+use gossipd::node::{SpecChange, SpecChangeError, micros};
 use gossipd::record::spec::{CaPhase, SpecEntry, SpecField, SpecValue, Subject};
 use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd::wire::certificate::Anchors;
@@ -194,8 +194,9 @@ impl World {
         let is_member = |member: &HostId| match self.row(host, *member) {
             Some(row) => row.status != Status::Left,
             None => {
-                self.host(host).remembers(self.node_id(*member))
-                    && !self.host(host).driver().is_some_and(|driver| driver.view().is_joined)
+                let listed_us = self.host(host).started_us() + micros(self.cluster.config().alone_timeout);
+                let is_joined = self.host(host).driver().is_some_and(|driver| driver.view().is_joined);
+                self.host(host).remembers(self.node_id(*member)) && (!is_joined || self.now_us() < listed_us)
             }
         };
         let behind =

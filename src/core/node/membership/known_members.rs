@@ -81,6 +81,11 @@ impl Members {
         self.list.iter().any(|member| member.status != Status::Left) || self.not_heard_of(core, spec).next().is_some()
     }
 
+    /// Whether known members are still to be listed. Lists are complete without those that were down before the start.
+    pub(in crate::node) fn will_list_known(&self, core: &Context, spec: &Spec) -> bool {
+        core.timers.due(Alarm::KnownMembers).is_some() && self.not_heard_of(core, spec).next().is_some()
+    }
+
     /// Known members that are not listed.
     fn not_heard_of(&self, core: &Context, spec: &Spec) -> impl Iterator<Item = &KnownMember> {
         let is_listed = |id| self.list.swim(id).is_some();
