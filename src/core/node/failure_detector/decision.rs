@@ -36,9 +36,10 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Anyone can forge an ICMP message. With a refused connection, it proves that the network works.
-    pub(super) fn refuses_both(self) -> bool {
-        self.icmp_refused && self.last_tcp == Tcp::Refused
+    /// Anyone can forge an ICMP message. With the kernel's answer to a connection, it proves that the network works. The kernel accepts
+    /// connections again when the process is back.
+    pub(super) const fn proves_network(self) -> bool {
+        self.icmp_refused && matches!(self.last_tcp, Tcp::Refused | Tcp::Unresponsive)
     }
 }
 

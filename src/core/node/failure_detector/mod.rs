@@ -314,7 +314,7 @@ impl Detector {
             && members.active_count() > 1
             && self.probes.values().filter(is_missed).count() > 1
             && (silent > core.config.isolated_after || self.health.is_unanswered(now))
-            && !self.probes.values().any(|probe| probe.machine.refuses_both())
+            && !self.probes.values().any(|probe| probe.machine.proves_network())
         {
             self.health.isolate(now);
             core.stats.isolations += 1;
