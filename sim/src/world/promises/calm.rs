@@ -10,6 +10,7 @@ use super::deadlines::Deadlines;
 use crate::scenario::plan::{Effect, Fault, What};
 use crate::world::World;
 use crate::world::host::HostId;
+use crate::world::oracle::observed_members::Row;
 
 /// A round of gossip carries some tens of spec entries, and each entry is in several rounds.
 const ENTRY_US: u64 = 10_000;
@@ -228,7 +229,11 @@ impl World {
                     || self.oracle.view(host).iter().all(|(_, row)| !row.status.is_up())
                     || known.keys().all(|addr| self.hosts.at(*addr).is_some_and(|at| self.is_running(at)))
             };
-            known.get(&self.addr(sought)).copied().filter(|_| is_tried())
+            // A node does not look for a new member at the address of a member that it lists as up.
+            let is_former =
+                |row: &Row| row.identity.addr == self.addr(sought) && row.identity.id != self.node_id(sought);
+            let is_taken = self.oracle.view(host).iter().any(|(_, row)| row.status.is_up() && is_former(row));
+            known.get(&self.addr(sought)).copied().filter(|_| is_tried() && !is_taken)
         };
         since(one, other).into_iter().chain(since(other, one)).min()
     }
