@@ -227,12 +227,22 @@ impl Draft {
         self.add_varied(What::Net { path, effect: Effect::Cut }, Vec::new(), time);
     }
 
-    /// A disk that takes no write does no harm. So the node on `host` often has to store something as the trouble ends.
+    /// A disk that takes no write does no harm. So the node on `host` often has to store something: endpoints or spec entries as the trouble
+    /// ends, or a generation while it lasts.
     fn troubled_disk(&mut self, host: usize, time: &Range<u64>) -> What {
-        if self.chance(50) {
-            let every_us = (self.hunt.disk_us / 3).max(MS);
-            let around_end = time.end.saturating_sub(10 * every_us)..time.end + 5 * every_us;
-            self.add_load(WriteKind::Mixed { slots: 4, bytes: 0, waits: false }, vec![host], around_end, every_us);
+        let every_us = (self.hunt.disk_us / 3).max(MS);
+        let around_end = time.end.saturating_sub(10 * every_us)..time.end + 5 * every_us;
+        let early_us = time.start + self.around(MS..SECOND_US);
+        match self.below(5) {
+            0 | 1 => {
+                self.add_load(WriteKind::Mixed { slots: 4, bytes: 0, waits: false }, vec![host], around_end, every_us)
+            }
+            2 => self.contention(host, around_end.start),
+            3 => {
+                let verdict_us = micros(self.plan.config().late_answer) + SECOND_US;
+                self.add(What::Freeze, vec![host], early_us..early_us + verdict_us);
+            }
+            _ => {}
         }
         What::Disk { trouble: if self.chance(50) { DiskTrouble::Full } else { DiskTrouble::Stalled } }
     }

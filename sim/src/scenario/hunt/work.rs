@@ -130,7 +130,7 @@ impl Draft {
     }
 
     /// Managers change one key again and again, within the time of a few writes to a disk.
-    fn contention(&mut self, subject: usize, at_us: u64) {
+    pub(super) fn contention(&mut self, subject: usize, at_us: u64) {
         let within_us = 3 * self.hunt.disk_us + self.around(MS..100 * MS);
         for _ in 0..self.within(3..10) {
             let (by, setting) = (self.below(self.managers), self.setting(WorkKind::Availability));
