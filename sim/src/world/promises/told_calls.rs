@@ -135,7 +135,7 @@ impl World {
             let is_sound = is_sound.is_some_and(|since_us| since_us + settle_us <= run.at_us) && self.net.is_lossless();
             let has_changed = self.disturbances(Harm::Silence).any(|fault| {
                 fault.is_between(host, member)
-                    && fault.lasts_after(run.at_us)
+                    && fault.lasts_after(run.at_us.saturating_sub(1))
                     && (fault.to_us.is_some() || fault.fault.flap.is_some())
             });
             let is_cut = was_cut && !has_changed && !self.is_cloned(member);
