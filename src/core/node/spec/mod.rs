@@ -434,9 +434,11 @@ impl Spec {
                 Err(_) => core.stats.count_spec_refused(SpecRefused::Malformed),
             }
         }
-        let mut left = STORED_AGAIN_MAX;
+        let (mut left, mut steps) = (STORED_AGAIN_MAX, Vec::new());
         for group in [cas, roles, registers] {
-            let mut held = Vec::with_capacity(group.len());
+            // The steps are loaded again with the roles. Without the roles, the void step of a demoted manager has replaced earlier steps.
+            let mut held = std::mem::take(&mut steps);
+            held.reserve(group.len());
             for (LoadedSpec { signed, is_verified }, entry) in group {
                 let stored = match self.check_loaded(signed, is_verified, entry) {
                     Ok(stored) => stored,
@@ -450,6 +452,7 @@ impl Spec {
                     left -= 1;
                     core.effect(Effect::StoreSpec { slot: stored.version().slot, spec: Arc::clone(&stored.signed) });
                 }
+                steps.extend((stored.spec.key().field == SpecField::Ca).then(|| stored.clone()));
                 held.push(stored);
             }
             if !held.is_empty() {
