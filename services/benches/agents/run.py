@@ -72,6 +72,7 @@ async def run_command(options: argparse.Namespace) -> None:
     cluster = Cluster(Settings(options.programs, config, logs), options.patience)
     match options.command:
         case "life":
+            system.take_share_of_engines()
             await life.run(cluster, options.nodes, options.tasks, options.restarts)
         case "crowd":
             profiles = crowd.Profiles(options.perf_rest, options.perf_restarts)

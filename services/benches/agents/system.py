@@ -93,3 +93,13 @@ async def run(*command: str | Path, stdin: str = "", beside: int | None = None) 
 async def kill(process: subprocess.Popen[bytes]) -> None:
     process.kill()
     await asyncio.to_thread(process.wait)
+
+
+def take_share_of_engines() -> None:
+    """Raises the priority of this process, and not that of its children.
+
+    It plays the engines of all nodes. With the share of a single process, it answers too late for the agents, which
+    then move their tasks again and again.
+    """
+    os.sched_setscheduler(0, os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, os.sched_param(0))
+    os.setpriority(os.PRIO_PROCESS, 0, -20)
