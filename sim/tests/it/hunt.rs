@@ -97,7 +97,7 @@ fn sweep_counts_the_rare_states_and_fails_for_an_unreached_state_only_on_request
     assert!(code == 1 && text.contains("states that no run has reached: "), "{text}");
 }
 
-/// Each file is a shrunk run in which a fault of the core has violated a check.
+/// Each file is a shrunk run that has failed for a fault of the core, or of a check.
 #[test]
 #[ignore = "long"]
 fn plans_that_have_found_faults_pass() {
