@@ -11,7 +11,7 @@ use rand::rngs::ChaCha12Rng;
 use rand::{Rng, RngExt};
 
 use super::World;
-use super::host::HostId;
+use super::host::{HostId, Input};
 
 /// Kinds of hostile packets.
 const KINDS: u32 = 6;
@@ -25,6 +25,12 @@ impl World {
     pub fn inject(&mut self, host: HostId, mut bytes: Vec<u8>) {
         self.trace.bytes(&bytes);
         self.with_node(host, |node, now| node.handle_datagram(now, &mut bytes));
+    }
+
+    /// Tells the node on `host` at this moment that the port of `other` is closed, as a forged ICMP message does.
+    pub fn forge_refusal(&mut self, host: HostId, other: HostId) {
+        let to = self.addr(other);
+        self.arrive(host, Input::Refused { to });
     }
 
     /// Sends a hostile packet to `host`, and checks that it changes nothing.

@@ -54,6 +54,21 @@ fn node_at_its_generation_limit_causes_no_message_storm() {
 }
 
 #[test]
+fn forged_icmp_refusals_cost_few_connections_and_cause_no_suspicion() {
+    for nodes in [2, 3, 8] {
+        let (mut world, hosts) = cluster(Setup::new(1), nodes);
+        let before = world.sent().rpcs;
+        for _ in 0..300 {
+            world.forge_refusal(hosts[0], hosts[1]);
+            world.run_for(10 * MS);
+        }
+        let rpcs = world.sent().rpcs - before;
+        assert!((1..=30).contains(&rpcs), "{nodes} nodes: {rpcs} RPCs for 300 messages");
+        assert_eq!(world.observations().counts().suspicions, 0, "{nodes} nodes");
+    }
+}
+
+#[test]
 fn process_killed_while_paused_causes_no_message_storm() {
     for seed in 1..=8 {
         let (mut world, hosts) = cluster(Setup::new(seed), 8);
