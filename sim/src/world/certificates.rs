@@ -22,17 +22,23 @@ impl World {
         one.trusted.contains(&other.in_use) && other.trusted.contains(&one.in_use)
     }
 
+    /// The CAs that the node on `host` trusts, if it runs.
+    fn anchors(&self, host: HostId) -> Option<Anchors> {
+        Anchors::new(&self.node(host)?.authorities().trusted).ok()
+    }
+
     /// Whether the disk of `host` has this entry only under a CA that a rotation has ended. `judge_ca_step` says when that may be.
     pub(super) fn is_unproven(&self, host: HostId, entry: &SpecEntry) -> bool {
         let stored = self.host(host).stored_spec(slot_hash(&entry.slot())).filter(|_| self.cluster.has_several_cas());
-        let anchors = self.node(host).and_then(|node| Anchors::new(&node.authorities().trusted).ok());
-        stored.zip(anchors).is_some_and(|(stored, anchors)| stored.proof(&anchors, entry.timestamp.signer).is_err())
+        stored
+            .zip(self.anchors(host))
+            .is_some_and(|(stored, anchors)| stored.proof(&anchors, entry.timestamp.signer).is_err())
     }
 
     /// Whether `host` got its certificate before a rotation that has not waited for it: `peer` has the step that introduces the new CA only
     /// under that CA. Such a node has to join again (`docs/limits.md`).
     pub(super) fn has_missed_rotation(&self, host: HostId, peer: HostId) -> bool {
-        let Some(anchors) = self.node(host).and_then(|node| Anchors::new(&node.authorities().trusted).ok()) else {
+        let Some(anchors) = self.anchors(host) else {
             return false;
         };
         self.host(peer).stored_specs().any(|signed| {
