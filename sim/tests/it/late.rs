@@ -229,6 +229,23 @@ fn first_sync_at_128_kbit_ends_within_15_s_and_no_node_is_down() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn first_sync_on_a_link_that_the_probes_of_all_members_could_fill_ends_within_15_s() {
+    // Simulated certificates are short, so the link is slower than the real link with this fault.
+    let link = Link { kilobits_per_s: NonZeroU64::new(64).unwrap(), queue_us: 100 * MS, download: false };
+    for seed in 1..=8 {
+        let (mut world, hosts) = settled(Config::patient(), 36, seed);
+        let slow = world.add(0);
+        world.shape(slow, 1, link);
+        world.set_contacts(slow, &hosts[..1]);
+
+        world.start(slow);
+        let joined_us = world.run_until(world.now_us() + 15 * SECOND, |world| world.node(slow).unwrap().is_joined());
+        assert!(joined_us.is_some(), "seed {seed}");
+    }
+}
+
 /// What was before a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Before {

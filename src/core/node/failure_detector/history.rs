@@ -36,6 +36,8 @@ struct Record {
     last_alarm: Instant,
     /// Its last refutation was late.
     was_late: bool,
+    /// The present false alarms began while it started.
+    has_started_slowly: bool,
     /// It has not answered this node in time since its last false alarm, or since a prober has reached it.
     is_doubted: bool,
     /// The nonce and the time of the last ping that tests that.
@@ -62,7 +64,9 @@ impl History {
     }
 
     fn count(&mut self, id: NodeId, now: Instant, false_alarms: u32) -> &mut Record {
+        let has_alarms = self.false_alarms(id, now) > 0;
         let record = self.records.entry(id).or_default();
+        record.has_started_slowly &= has_alarms;
         (record.false_alarms, record.last_alarm) = (false_alarms, now);
         record
     }
@@ -79,6 +83,17 @@ impl History {
     pub(super) fn false_down(&mut self, id: NodeId, now: Instant) {
         let count = self.false_alarms(id, now).max(FALSE_DOWN_ALARMS);
         self.count(id, now, count);
+    }
+
+    /// The member has refuted a suspicion late, soon after its start. Its first sync probably fills its link.
+    pub(super) fn slow_start(&mut self, id: NodeId, now: Instant) {
+        let count = self.false_alarms(id, now).max(FALSE_DOWN_ALARMS);
+        self.count(id, now, count).has_started_slowly = true;
+    }
+
+    /// Whether the member may still be waiting for its first member list.
+    pub(super) fn starts_slowly(&self, id: NodeId, now: Instant) -> bool {
+        self.get(id).has_started_slowly && self.false_alarms(id, now) > 0
     }
 
     /// Recent false alarms about a member.

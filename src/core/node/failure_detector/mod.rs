@@ -148,6 +148,11 @@ pub(super) struct Detector {
     reported: Vec<Degraded>,
 }
 
+/// Whether no datagram of the member has ever arrived. It may not know this node yet, and then it cannot open its pings.
+fn is_unheard(members: &MemberList, id: NodeId) -> bool {
+    members.get(id).is_some_and(|member| member.heard == Instant::ZERO)
+}
+
 fn is_active(members: &MemberList, id: NodeId) -> bool {
     members.swim(id).is_some_and(|swim| swim.is_active())
 }
@@ -246,8 +251,7 @@ impl Detector {
         let is_late = old.swim.liveness == Liveness::Down
             || now.since(old.since_ms) > timeouts::refutation(&core.config, members.trip(id));
         if is_late && is_starting {
-            // Its first sync probably fills its link.
-            self.history.false_down(id, now.mono);
+            self.history.slow_start(id, now.mono);
         }
         self.history.false_suspicion(id, now.mono, is_late);
         // A refutation is an answer, also for a probe that began before the suspicion of another member.

@@ -7,7 +7,7 @@ use super::history::Answers;
 use super::local_health::LATE;
 use super::probe::{Probe, Prober, Request, Round};
 use super::timeouts::{self, FIRST_PINGS, PINGS_PER_ROUND, UNRESPONSIVE_ROUNDS};
-use super::{Detector, PROBES_MAX, Trigger, Verdict, ping, probers, suspicion};
+use super::{Detector, PROBES_MAX, Trigger, Verdict, is_unheard, ping, probers, suspicion};
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::members::member_list::MemberList;
 use crate::node::mutants::Mutant;
@@ -222,9 +222,16 @@ impl Detector {
         let least_silence = timeouts::after_false_alarms(config, trip, false_alarms);
         // After a search, the target has missed a ping already.
         let is_searched = self.searched_lately(core, now).is_some();
+        // It answers this node only when its list has arrived, and the rounds of all members would leave no room for the list. Members
+        // that it knows probe it as usual.
+        let late_ack = if self.history.starts_slowly(target, now.mono) && is_unheard(members, target) {
+            config.unresponsive_timeout
+        } else {
+            timeouts::rounds(config, trip, self.history.late_alarms(members, target, now.mono))
+        };
         Times {
             first_ack: if is_searched { Duration::ZERO } else { timeouts::first_pause(config) + trip },
-            late_ack: timeouts::rounds(config, trip, self.history.late_alarms(members, target, now.mono)),
+            late_ack,
             far_ack: members.patience(target),
             process: if config.has(Mutant::NoPatience) { Duration::ZERO } else { config.unresponsive_timeout },
             last_round: config.late_answer.max(least_silence).saturating_sub(config.probe_period),
@@ -397,9 +404,8 @@ fn shares_address(members: &MemberList, id: NodeId) -> bool {
 /// address: only the handshake shows which node runs there.
 fn connection_timeout(core: &Context, members: &MemberList, probe: &Probe) -> Duration {
     let (target, member) = (probe.target.id, members.get(probe.target.id));
-    // A member that has sent nothing may not know this node yet, so it cannot open its pings. It may also be far.
-    let is_unheard = member.is_some_and(|member| member.heard == Instant::ZERO);
-    let trip = if is_unheard { members.patience(target) } else { members.trip(target) };
+    // A member that cannot open pings needs the connection. It may also be far.
+    let trip = if is_unheard(members, target) { members.patience(target) } else { members.trip(target) };
     let needs_answer = member.is_some_and(|member| member.tcp_only)
         || matches!(probe.phase, Phase::Unresponsive)
         || !trip.is_zero() && shares_address(members, target);
