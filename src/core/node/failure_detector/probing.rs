@@ -404,10 +404,12 @@ fn shares_address(members: &MemberList, id: NodeId) -> bool {
 /// address: only the handshake shows which node runs there.
 fn connection_timeout(core: &Context, members: &MemberList, probe: &Probe) -> Duration {
     let (target, member) = (probe.target.id, members.get(probe.target.id));
-    // A member that cannot open pings needs the connection. It may also be far.
-    let trip = if is_unheard(members, target) { members.patience(target) } else { members.trip(target) };
-    let needs_answer = member.is_some_and(|member| member.tcp_only)
-        || matches!(probe.phase, Phase::Unresponsive)
-        || !trip.is_zero() && shares_address(members, target);
+    let is_tcp_only = member.is_some_and(|member| member.tcp_only);
+    // Only acks measure a distance, so a member that gets no pings may be far. Of a ready member that sends datagrams, that is too rare
+    // to delay each suspicion.
+    let may_get_no_pings = is_tcp_only || is_unheard(members, target) || probe.standing.is_suspect();
+    let trip = if may_get_no_pings { members.patience(target) } else { members.trip(target) };
+    let needs_answer =
+        is_tcp_only || matches!(probe.phase, Phase::Unresponsive) || !trip.is_zero() && shares_address(members, target);
     timeouts::connection(&core.config, trip, member.and_then(|member| member.rtt).unwrap_or_default(), needs_answer)
 }
