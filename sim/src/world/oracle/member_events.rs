@@ -241,6 +241,7 @@ impl World {
         };
         let other = active.and_then(|row| members.others_at(member, row).find(|other| shares_address(row, *other)));
         let is_cloned = self.is_cloned(subject);
+        let has_left = new.is_some_and(|row| !is_remembered(row) && members.has_left(member, row.identity.generation));
         let transition = StatusTransition {
             observer,
             subject,
@@ -251,8 +252,9 @@ impl World {
             incarnation_max: new
                 .and_then(|row| members.incarnation(member, row.identity.generation))
                 .filter(|_| !is_cloned),
-            has_left: new.is_some_and(|row| !is_remembered(row) && members.has_left(member, row.identity.generation)),
-            must_know_leave: old.is_some_and(|old| old.status == Status::Left) || self.is_goodbye_undisturbed(subject),
+            has_left,
+            must_know_leave: old.is_some_and(|old| old.status == Status::Left)
+                || has_left && self.is_goodbye_undisturbed(subject) && !self.has_long_metadata(subject),
             shares_address: other.is_some(),
             is_calm: self.net.is_lossless()
                 && self.net.is_clear()

@@ -62,6 +62,15 @@ impl World {
             && self.hosts().all(|other| is_plain(other) && self.host(other).started_us() <= calm_us)
     }
 
+    /// Whether a member lists `host` with metadata that no datagram holds. A far member needs longer to fetch it than to miss the
+    /// node (`docs/limits.md`).
+    pub(in crate::world) fn has_long_metadata(&self, host: HostId) -> bool {
+        let mut metas = self.hosts().filter_map(|other| self.row(other, host)?.meta.as_ref());
+        metas.any(|meta| {
+            meta.details.metadata.values().map(String::len).sum::<usize>() > self.cluster.config().datagram_bytes_max
+        })
+    }
+
     /// The node on `host` tells whether a member knows of its leave or its restart.
     pub(super) fn judge_goodbye(&mut self, host: HostId, is_acknowledged: bool) {
         let Some(identity) = self.host(host).identity() else { return };
