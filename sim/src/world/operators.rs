@@ -281,7 +281,9 @@ impl World {
     pub(super) fn note_joined(&mut self, host: HostId, with: NodeId) {
         self.log(host, || "has joined".to_owned());
         let members = &self.oracle.members;
-        let Some(peer) = members.find(with).and_then(|member| members.host(member)) else { return };
+        // A clone may have kept the id of a machine that has lost its disk since.
+        let peer = members.find(with).and_then(|member| members.host(member));
+        let Some(peer) = peer.filter(|peer| self.node_id(*peer) == with) else { return };
         if self.is_cloned(peer) || self.has_missed_rotation(host, peer) || self.lacks_last_ca_step(peer, host) {
             return;
         }
