@@ -93,7 +93,8 @@ impl Checks {
         let is_suspected = matches!(new.status, Status::Suspect | Status::Down);
         if new.status == Status::Left {
             self.check(Rule::M1, transition.has_left, || format!("{}, it has not left", transition.words()));
-        } else if transition.has_left
+        }
+        if transition.has_left
             && transition.must_know_leave
             && transition.old.is_none_or(|old| old.status != new.status)
         {
