@@ -73,7 +73,9 @@ fn measure(nodes: usize, loss_percent: u32) -> Measurement {
         let owner = usize::try_from(write).unwrap() * 7 % nodes;
         world.set(owner, u8::try_from(write).unwrap(), Some(web(5)));
         world.run_for(2_000 * MS);
-        let seen = world.events.iter().filter(|(.., event)| matches!(event, Event::Endpoints { .. }));
+        // The end of a node's wait for its tables is an event, too.
+        let is_write = |event: &Event| matches!(event, Event::Endpoints { has_tables: (None, None), .. });
+        let seen = world.events.iter().filter(|(.., event)| is_write(event));
         times_us.extend(seen.map(|(seen_us, ..)| seen_us - at_us));
     }
     times_us.sort_unstable();
