@@ -13,11 +13,13 @@
 //! Members at different distances have different paths. So [`PER_DISTANCE`] members are asked at each distance.
 //!
 //! To an overloaded node all members seem far, and more packets would make it worse. So while members that were near seem far, this
-//! node asks far probers only after a connection to the target has timed out.
+//! node asks far probers only after a connection to the target has timed out. The same holds for a target that was not measured: in a large
+//! cluster, one late ack makes all such members seem far.
 //!
 //! A far prober that lies cannot cause a `down`, as its report replaces no other report. It cannot prevent a `down`: it has to pass on the
 //! target's signature, and the wait for its report is limited.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
@@ -25,6 +27,7 @@ use rand::seq::SliceRandom as _;
 use super::decision::{Standing, Tcp};
 use super::history::Answers;
 use super::probe::{Probe, Prober, Request};
+use super::probers::CANDIDATES_MAX;
 use super::{Detector, is_active, timeouts};
 use crate::node::context::Context;
 use crate::node::members::member_list::MemberList;
@@ -53,6 +56,15 @@ fn missing(candidates: &[(NodeId, Option<Duration>)], mut present: Vec<Option<Du
     candidates.iter().filter(is_missing).map(|(id, _)| *id).collect()
 }
 
+/// All active members. Of a large cluster, some whose distance is known, and some random members.
+fn candidates(core: &mut Context, members: &MemberList) -> Vec<NodeId> {
+    if members.active_count() <= CANDIDATES_MAX {
+        return members.iter_active().map(|member| member.swim.identity.id).collect();
+    }
+    let random = members.choose(&mut core.rng, FAR_PROBERS_MAX).into_iter().map(|identity| identity.id);
+    members.with_distance().take(CANDIDATES_MAX).chain(random).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
 /// Whether a prober may still reach the target. A prober whose connection was accepted has a path, and has only lost its pings. A prober
 /// that has passed on a refutation that this node knew already has to bring the signed challenge.
 const fn is_open(prober: &Prober) -> bool {
@@ -72,7 +84,7 @@ impl Detector {
             && is_doubted
             && !machine.icmp_refused
             && machine.last_tcp != Tcp::Refused
-            && (machine.last_tcp == Tcp::Timeout || !members.has_slowed())
+            && (machine.last_tcp == Tcp::Timeout || members.measured_rtt(target).is_some() && !members.has_slowed())
             && !core.config.has(Mutant::NoDetours)
     }
 
@@ -104,8 +116,11 @@ impl Detector {
 
         let is_usable = |id: &NodeId| is_active(members, *id) && !self.paths.is_overdue(*id);
         let is_new = |id: &NodeId| *id != target.id && !in_round.contains(id) && !far_probers.has(*id);
-        let ids = members.iter_active().map(|member| member.swim.identity.id);
-        let far = ids.filter(|id| !members.trip(*id).is_zero()).filter(is_new).filter(is_usable);
+        let far = candidates(core, members)
+            .into_iter()
+            .filter(|id| !members.trip(*id).is_zero())
+            .filter(is_new)
+            .filter(is_usable);
         let mut candidates: Vec<_> = far.map(|id| (id, members.measured_rtt(id))).collect();
         candidates.shuffle(&mut core.rng);
         let present = far_probers.probers.iter().map(|prober| prober.id).filter(is_usable);

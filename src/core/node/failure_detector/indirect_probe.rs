@@ -178,7 +178,8 @@ impl Detector {
             return;
         }
         core.stats.indirect_probes += 1;
-        let shares_path = !is_far && members.is_remote(target) && !members.has_slowed();
+        let shares_path =
+            !is_far && members.is_remote(target) && members.measured_rtt(target).is_some() && !members.has_slowed();
         if shares_path && members.maintenance_until(target) <= now.mono {
             self.paths.check_all(core, members, now, target);
         }

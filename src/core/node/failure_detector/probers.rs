@@ -26,6 +26,10 @@ use crate::node::time::{Instant, Now};
 use crate::record::NodeId;
 use crate::wire::packet::{ProbeMessage, ProbeResult};
 
+/// Members among which probers are chosen by their distances, at most. Each step of each probe chooses again, so a look at
+/// thousands of members would make this node late, and start more probes.
+pub(super) const CANDIDATES_MAX: usize = 256;
+
 impl Request {
     /// A request that no member has got yet.
     pub(super) fn new(core: &mut Context) -> Self {
@@ -135,6 +139,9 @@ impl Detector {
         mut candidates: Vec<NodeId>,
         searched: Option<Instant>,
     ) -> Vec<NodeId> {
+        if candidates.len() > CANDIDATES_MAX {
+            candidates = candidates.partial_shuffle(&mut core.rng, CANDIDATES_MAX).0.to_vec();
+        }
         let has_answered = |id| members.get(id).is_some_and(|member| searched.is_none_or(|at| member.heard > at));
         candidates.retain(|id| self.is_fit(members, *id) && (members.trip(*id).is_zero() || has_answered(*id)));
         candidates.shuffle(&mut core.rng);

@@ -75,6 +75,11 @@ impl Distances {
         self.known.insert(id, Distance { rtt: rtt.min(MAX), is_measured: false, was_near: false });
     }
 
+    /// The members that have a record here, by id.
+    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> {
+        self.known.keys().copied()
+    }
+
     pub(super) fn remove(&mut self, id: NodeId) {
         self.known.remove(&id);
     }

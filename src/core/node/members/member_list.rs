@@ -616,6 +616,11 @@ impl MemberList {
         self.distances.trip(id, self.acked_rtt(id))
     }
 
+    /// The members whose distance is stored: above all, the members that are known to be far.
+    pub(in crate::node) fn with_distance(&self) -> impl Iterator<Item = NodeId> {
+        self.distances.ids()
+    }
+
     /// Whether a member is far, and never was near: it may be in another region.
     pub(in crate::node) fn is_remote(&self, id: NodeId) -> bool {
         !self.trip(id).is_zero() && !self.distances.was_near(id)

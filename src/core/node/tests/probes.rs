@@ -1,6 +1,6 @@
 //! Failure detector: pings, indirect probes for other members, and what counts towards a suspicion.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::*;
 use crate::wire::packet::{ProbeResult, Suspicion};
@@ -568,6 +568,35 @@ fn unknown_member_at_the_address_of_another_one_gets_as_much_time_for_answers() 
     harness.receive_push(after(2_000), vec![unknown(4, addr(2)), unknown(5, addr(5))]);
     let trips = [2, 4, 5].map(|n| harness.node.members.list().trip(id(n)).as_millis());
     assert_eq!(trips, [100, 100, 300]);
+}
+
+#[test]
+fn late_member_that_was_never_measured_causes_no_ping_of_all_members_beside_one_far_member() {
+    let mut harness = Harness::new();
+    distances_told_by(&mut harness, 80);
+    harness.receive_push(after(2_000), (3..=250).map(|n| member_entry(n, Liveness::Alive)).collect());
+    merge_rest(&mut harness.node, after(2_000));
+    assert_eq!(harness.node.members.list().active_count(), 249);
+
+    // Until 200 ms after the first connection, which has no result by then.
+    let (mut acks, mut pinged, mut until_ms) = (VecDeque::new(), BTreeSet::new(), None);
+    for ms in 2_000..4_000 {
+        let effects = harness.answer(&mut acks, ms);
+        until_ms = until_ms.or((!tcp_probes(&effects).is_empty()).then_some(ms + 200));
+        pinged.extend(effects.iter().filter_map(|effect| match effect {
+            Effect::Send { to, .. } => Some(*to),
+            _ => None,
+        }));
+        for message in harness.probe_messages(effects) {
+            if let ProbeMessage::Ping { nonce, .. } | ProbeMessage::Heartbeat { nonce, .. } = message {
+                acks.push_back((ms + 80, nonce));
+            }
+        }
+        if until_ms == Some(ms) {
+            break;
+        }
+    }
+    assert!(until_ms.is_some() && pinged.len() < 150, "{until_ms:?}: {} members", pinged.len());
 }
 
 #[test]
