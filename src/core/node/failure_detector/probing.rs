@@ -78,12 +78,12 @@ impl Detector {
     }
 
     /// Two far members that are silent together may be the first members of a region. The earlier member has missed two pings.
+    /// Members that were not measured do not count: the late answers to each search would start the next search.
     fn search_if_second(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
-        let is_silent = |other: &Probe| {
-            let trip = members.trip(other.target.id);
-            !trip.is_zero() && now.mono >= other.started + trip
-        };
-        if !members.trip(target).is_zero() && !is_suspect(members, target) && self.probes.values().any(is_silent) {
+        let is_far = |id| members.measured_rtt(id).is_some() && !members.trip(id).is_zero();
+        let is_silent =
+            |other: &Probe| is_far(other.target.id) && now.mono >= other.started + members.trip(other.target.id);
+        if is_far(target) && !is_suspect(members, target) && self.probes.values().any(is_silent) {
             self.search_far_members(core, members, now);
         }
     }

@@ -596,7 +596,7 @@ fn late_member_that_was_never_measured_causes_no_ping_of_all_members_beside_one_
             break;
         }
     }
-    assert!(until_ms.is_some() && pinged.len() < 150, "{until_ms:?}: {} members", pinged.len());
+    assert!(until_ms.is_some() && pinged.len() < 64, "{until_ms:?}: {} members", pinged.len());
 }
 
 #[test]
