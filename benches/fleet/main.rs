@@ -224,6 +224,9 @@ async fn measure() {
     is_synced.store(true, Ordering::Relaxed);
     let (took, cpu, silence) = (begun.elapsed(), daemon.cpu() - before, silence.await.unwrap());
     println!("first sync: {took:.1?}, with {cpu:.1?} of CPU time; slowest answer {silence:.0?}");
+    // The crowd stands still for seconds while it meets the daemon, which is right to suspect it then.
+    let suspicions = async || metric(&socket, "gossipd_suspicions_total").await;
+    let suspicions_before = suspicions().await;
     let (peak, path) = (daemon.megabytes("VmHWM:"), socket.clone());
     let (consul, _request) = spawn_blocking(move || wait_at_consul(&programs, &path)).await.unwrap();
     let mut reader = UnixStream::connect(&socket).unwrap();
@@ -244,7 +247,7 @@ async fn measure() {
     println!("DNS: median {median:.2?}, p99 {p99:.2?}, slowest {slowest:.2?}");
     assert_eq!(times.len(), queries * usize::try_from(span.as_secs()).unwrap(), "queries with an answer");
     assert!(applied().await - applied_before >= made, "changes were lost");
-    assert_eq!(metric(&socket, "gossipd_suspicions_total").await, 0, "suspicions");
+    assert_eq!(suspicions().await, suspicions_before, "suspicions");
 }
 
 #[tokio::main(flavor = "current_thread")]
