@@ -14,7 +14,7 @@ pub(crate) fn maybe(spec: Option<&SpecEntry>) -> String {
 }
 
 impl Checks {
-    /// A node has signed a spec. `grows`: its timestamp is the signer's highest.
+    /// A node has signed a spec. `grows`: its timestamp is later than those that the signer knows of itself.
     pub(crate) fn signed(&mut self, host: HostId, grows: bool, spec: &SpecEntry) {
         self.check(Rule::A4, grows, || format!("{host} signed {} with a lower timestamp than before", words(spec)));
     }

@@ -112,11 +112,24 @@ impl World {
         let Some(&(_, certified)) = waiting.iter().find(|(waiting, _)| waiting == signed) else { return };
         let Ok(spec) = signed.entry() else { return };
         self.trace.bytes(&signed.to_bytes());
+        let grows = self.follows_own_entries(host, &spec);
         self.host_mut(host).store_spec(slot_hash(&spec.slot()), Arc::new(signed.clone()));
 
         let (made, waiting) = ((self.now_us(), host), self.reachable_without(host, &spec));
-        let grows = self.oracle.specs.accept(made, signed.clone(), spec.clone(), certified, waiting);
+        self.oracle.specs.accept(made, signed.clone(), spec.clone(), certified, waiting);
         self.checks.signed(host, grows, &spec);
+    }
+
+    /// Whether a new entry is later than all entries of its signer that the node on `host` can know of. After a restart, it does not know
+    /// the entries that others have replaced.
+    fn follows_own_entries(&self, host: HostId, new: &SpecEntry) -> bool {
+        let host = self.host(host);
+        let is_stored = |old: &SpecEntry| {
+            let stored = host.stored_spec(slot_hash(&old.slot())).and_then(|signed| signed.entry().ok());
+            stored.is_some_and(|stored| stored.timestamp == old.timestamp)
+        };
+        let mut later = self.oracle.specs.signed_from(new.timestamp);
+        later.all(|(at_us, old)| at_us < host.started_us() && !is_stored(old))
     }
 
     /// The node on `host` tells its operator the end of a change.

@@ -87,7 +87,6 @@ pub struct SpecOracle {
     all: Vec<AcceptedSpec>,
     by_timestamp: BTreeMap<Timestamp, usize>,
     by_key: BTreeMap<SpecKey, Vec<usize>>,
-    last: BTreeMap<NodeId, Hlc>,
     /// When nodes were demoted or removed, by valid and invalid entries.
     demotions: BTreeMap<NodeId, Vec<Hlc>>,
     removed: BTreeSet<NodeId>,
@@ -163,7 +162,7 @@ impl SpecOracle {
 
     // ---- entries -------------------------------------------------------------------------------------------------
 
-    /// Notes an entry, which the nodes in `waiting` should receive. Returns whether the signer's time has grown.
+    /// Notes an entry, which the nodes in `waiting` should receive.
     pub(in crate::world) fn accept(
         &mut self,
         (at_us, by): (u64, HostId),
@@ -171,7 +170,7 @@ impl SpecOracle {
         spec: SpecEntry,
         certified: Certified,
         waiting: BTreeSet<HostId>,
-    ) -> bool {
+    ) {
         let Timestamp { at, signer } = spec.timestamp;
         let (key, number) = (spec.key(), self.all.len());
         if let Subject::Node(node) = spec.subject {
@@ -183,14 +182,17 @@ impl SpecOracle {
                 self.removed.insert(node);
             }
         }
-        let grows = self.last.get(&signer).is_none_or(|last| *last < at);
-        self.last.insert(signer, at);
         self.by_timestamp.insert(spec.timestamp, number);
         self.by_key.entry(key).or_default().push(number);
         let (spec, holders) = (Arc::new(spec), vec![(by, signer)]);
         self.all.push(AcceptedSpec { at_us, spec, signed, certified, waiting, seen: Vec::new(), holders });
         self.expected_hash = None;
-        grows
+    }
+
+    /// The entries of the same signer with this timestamp or a later timestamp, and when they were made.
+    pub(in crate::world) fn signed_from(&self, from: Timestamp) -> impl Iterator<Item = (u64, &SpecEntry)> {
+        let later = self.by_timestamp.range(from..).filter(move |(stamp, _)| stamp.signer == from.signer);
+        later.filter_map(|(_, number)| self.all.get(*number)).map(|accepted| (accepted.at_us, &*accepted.spec))
     }
 
     /// `observer` has this entry, and does not need earlier ones with its key.
