@@ -87,8 +87,8 @@ impl History {
 
     /// The member has refuted a suspicion late, soon after its start. Its first sync probably fills its link.
     pub(super) fn slow_start(&mut self, id: NodeId, now: Instant) {
-        let count = self.false_alarms(id, now).max(FALSE_DOWN_ALARMS);
-        self.count(id, now, count).has_started_slowly = true;
+        self.false_down(id, now);
+        self.records.entry(id).and_modify(|record| record.has_started_slowly = true);
     }
 
     /// Whether the member may still be waiting for its first member list.
