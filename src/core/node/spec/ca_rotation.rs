@@ -55,31 +55,34 @@ pub struct CaChange {
 }
 
 impl Spec {
-    /// Trusts the CAs that spec entries name.
+    /// Trusts the CAs that spec entries name, and later CAs whose steps are still missing.
     pub(in crate::node) fn follow_cas(&mut self) {
         let cas = self.store.cas();
         if *cas == TrustedCas::default() {
             return;
         }
+        let is_introduced = |ca: &[u8]| {
+            let introduction = SpecValue::Ca(CaStep { certificate: ca.to_vec(), phase: CaPhase::Trust });
+            self.store.all().any(|held| held.spec.value == introduction)
+        };
+        // Once the step is stored, it decides: its signer may have been demoted, or a later step may end the rotation.
+        self.given_cas.retain(|ca| !is_introduced(ca));
         let oldest = self.anchors.certificates().next().unwrap_or_default();
         let base = cas.base.as_deref().unwrap_or(oldest);
-        let used = self.own_later_ca(base);
-        let introduced = cas.introduced.iter().chain(used.as_ref().filter(|used| !cas.introduced.contains(used)));
-        let others = introduced.map(Vec::as_slice).filter(|ca| *ca != base);
-        let wanted: Vec<_> = std::iter::once(base).chain(others).collect();
+        let latest = cas.introduced.last().map_or(base, Vec::as_slice);
+        let after = |earlier| self.anchors.certificates().skip_while(move |ca| *ca != earlier).skip(1);
+        // Entries arrive in any order. The step that introduces a CA may be signed under that CA, so a node that dropped the CA could never
+        // accept the step.
+        let is_awaited = |ca: &&[u8]| {
+            self.own_ca() == Some(ca_tag(ca)) && !is_introduced(ca)
+                || self.given_cas.iter().any(|given| given == ca) && after(latest).any(|later| later == *ca)
+        };
+        let others = cas.introduced.iter().map(Vec::as_slice).filter(|ca| *ca != base);
+        let wanted: Vec<_> = std::iter::once(base).chain(others).chain(after(base).filter(is_awaited)).collect();
         // An entry with a malformed certificate changes nothing.
         if let Ok(anchors) = Anchors::new(&wanted) {
             self.anchors = anchors;
         }
-    }
-
-    /// The CA of this node's certificate, if a manager has admitted this node with it after `base`. Entries arrive in any order, so the step that
-    /// introduces the CA may still be missing. Once that step is stored, it decides: its signer may have been demoted.
-    fn own_later_ca(&self, base: &[u8]) -> Option<Vec<u8>> {
-        let mut later = self.anchors.certificates().skip_while(|ca| *ca != base).skip(1);
-        let own = later.find(|ca| self.own_ca() == Some(ca_tag(ca)))?;
-        let introduction = SpecValue::Ca(CaStep { certificate: own.to_vec(), phase: CaPhase::Trust });
-        self.store.all().all(|held| held.spec.value != introduction).then(|| own.to_vec())
     }
 
     /// Whether `other` replaces `known`: it is a later entry, or the same one signed under a later CA.

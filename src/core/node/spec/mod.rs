@@ -159,6 +159,8 @@ struct Refused {
 pub(super) struct Spec {
     cluster: ClusterId,
     anchors: Anchors,
+    /// CAs that this node has got with its certificate, and whose first step it has not seen.
+    given_cas: Vec<Vec<u8>>,
     credential: Credential,
     store: SpecStore,
     replaced: Replaced,
@@ -183,6 +185,7 @@ impl Spec {
     pub(super) fn new(cluster: ClusterId, anchors: Anchors, credential: Credential) -> Self {
         Self {
             cluster,
+            given_cas: anchors.certificates().map(<[u8]>::to_vec).collect(),
             anchors,
             credential,
             store: SpecStore::default(),
@@ -201,6 +204,7 @@ impl Spec {
     }
 
     pub(super) fn set_anchors(&mut self, anchors: Anchors) {
+        self.given_cas = anchors.certificates().map(<[u8]>::to_vec).collect();
         self.anchors = anchors;
     }
 

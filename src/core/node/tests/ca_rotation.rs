@@ -187,6 +187,17 @@ fn removed_or_demoted_manager_cannot_resign_later_entries() {
 }
 
 #[test]
+fn node_that_is_admitted_during_a_rotation_keeps_the_new_ca_when_an_earlier_step_arrives_first() {
+    let mut harness = Harness::new();
+    harness.node.handle_command(NOW, Command::TrustAnchors(both_anchors()));
+    assert!(harness.accepts(rotation_step(2, 4, 10, 1, CaPhase::Only)));
+    assert!(harness.accepts(rotation_step(2, 4, 20, 2, CaPhase::Trust)));
+    // A late last step of the first rotation ends the second rotation.
+    assert!(harness.accepts(rotation_step(1, 3, 30, 1, CaPhase::Only)));
+    assert_eq!(harness.node.authorities().trusted, [ca_certificate(1)]);
+}
+
+#[test]
 fn restarted_node_loads_resigned_entries() {
     let mut harness = Harness::new();
     assert!(harness.accepts(rotation_step(1, 4, 20, 2, CaPhase::Trust)));
