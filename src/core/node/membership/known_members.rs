@@ -180,8 +180,8 @@ impl Members {
     }
 
     /// Compares the known members with all members that a peer with this metadata lists. A known member that the peer does not list has left
-    /// or was reaped, provided that the peer was running before that member went down: its process has to be the one that
-    /// this node's last process knew. A peer whose own list may be incomplete proves nothing.
+    /// or was reaped, provided that the peer was running while that member was up: its process has to be the one that
+    /// this node's last process knew. A later process may have an entry of generation 0, which it does not tell. A peer whose own list may be incomplete proves nothing.
     pub(super) fn compare_known_members(
         &mut self,
         parts: &mut Parts<'_>,
@@ -198,9 +198,9 @@ impl Members {
             known.iter().find(|member| member.id() == peer.head.owner).and_then(|member| started(&member.meta));
         let present = started(peer);
         let Some(started_s) = present.filter(|_| before == present) else { return };
-        let was_running = |member: &KnownMember| {
-            member.down_since_ms.is_none_or(|since_ms| started_s.saturating_mul(1_000) <= since_ms)
-        };
+        // `down_since_ms` is when this node has listed the member as down, which may be long after its end. Its signature shows that it was up.
+        let was_running =
+            |member: &KnownMember| member.down_since_ms.is_none() || started_s < member.meta.head.signed_at_s;
         let unlisted = known.iter().filter(|member| !is_listed(self, member.id()) && was_running(member));
         for id in unlisted.map(KnownMember::id).collect::<Vec<_>>() {
             self.known.retain(|member| member.id() != id);

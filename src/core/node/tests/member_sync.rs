@@ -251,6 +251,23 @@ fn member_that_a_running_member_has_forgotten_is_removed() {
 }
 
 #[test]
+fn member_that_was_down_is_forgotten_only_if_a_peer_that_ran_before_its_end_does_not_list_it() {
+    for (peer_hours, is_kept) in [(3, false), (1, true)] {
+        let started_generation = NOW.unix_ms / 1_000 - peer_hours * 3_600;
+        let peer = signed_meta(2, 1, &NodeMeta { started_generation, ..node_meta(2) });
+        // The last process of node 1 has listed node 3 as down only after the start of node 2.
+        let down = KnownMember { down_since_ms: Some(NOW.unix_ms), ..known_member(3, 2) };
+        let known = vec![KnownMember { meta: peer.clone(), down_since_ms: None }, down];
+        let mut node = Node::new(start(vec![addr(2)], known), NOW);
+        let (now, sync) = next_request(&mut node, 100, |request| matches!(request, Request::Sync { .. })).unwrap();
+        let members = Some(vec![MemberEntry { meta: peer, ..member_entry(2, Liveness::Alive) }]);
+        let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
+        node.handle_reply(now, sync, Ok((worker(2), &reply)));
+        assert_eq!(node.known_members().iter().any(|member| member.id() == id(3)), is_kept, "{peer_hours}");
+    }
+}
+
+#[test]
 fn node_that_was_alone_syncs_as_soon_as_the_first_member_is_there() {
     let mut node = Node::new(start(vec![addr(2)], Vec::new()), NOW);
     next_request(&mut node, 40_000, |_| false);
