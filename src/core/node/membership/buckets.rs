@@ -111,6 +111,10 @@ impl Members {
             }
             differences.outdated.extend(known.filter(|known| is_news(&own, known)).map(|known| known.id));
         }
+        // The requester may have the digests of an earlier process, whose list was longer.
+        if !core.is_complete && differences.members.iter().all(|member| member.id() != core.me.id) {
+            differences.members.push(self.own_entry(core));
+        }
         MemberDifferences { unlisted: theirs.into_keys().collect(), ..differences }
     }
 }

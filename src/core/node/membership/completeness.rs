@@ -28,6 +28,7 @@ use crate::record::{NodeId, Version};
 use crate::reserved::{Feature, Programs};
 use crate::wire::endpoint_delta::Scope;
 use crate::wire::readiness::Readiness;
+use crate::wire::signed_meta::SignedMeta;
 
 /// How long a node waits for members after its start. It equals the default window of an announced restart.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -148,8 +149,17 @@ impl Members {
     /// Whether a member runs in another process than before the start of this node. Then it probably waits, too.
     fn has_restarted(&self, member: &MemberRef<'_>) -> bool {
         let before = self.known.iter().find(|known| known.id() == member.swim.identity.id);
-        let started = before.and_then(|known| Some(known.meta.meta().ok()?.started_generation));
-        started.zip(member.meta).is_some_and(|(started, meta)| started != meta.started_generation)
+        before.is_some_and(|known| self.has_restarted_since(&known.meta))
+    }
+
+    /// Whether the owner of this metadata is listed with a later process.
+    pub(super) fn has_restarted_since(&self, earlier: &SignedMeta) -> bool {
+        let present = self.list.get(earlier.head.owner).and_then(|member| member.meta);
+        earlier
+            .meta()
+            .ok()
+            .zip(present)
+            .is_some_and(|(earlier, present)| earlier.started_generation < present.started_generation)
     }
 
     /// Syncs with members that may vouch. `needs_only_tables`: it is enough if the others give their own tables.

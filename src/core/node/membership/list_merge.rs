@@ -3,6 +3,7 @@
 //! * Differences come in pages. One comparison runs at a time, and the other responders wait: their buckets are mostly equal afterwards. So a node
 //!   that starts gets the list once. If a page fails or takes long, the next responder is asked for what is still missing.
 //! * Responders with lists of the same length share the work for a node that starts: they send its pages in turn.
+//! * A comparison ends without a result if its responder restarts: the pages of the new process lack members that the digests have promised.
 //! * Received members are merged some at a time. Each costs the verification of a signature, and datagrams wait meanwhile.
 //! * A node that has heard of a long list has not joined until it has that list, whatever other syncs it has finished.
 
@@ -245,10 +246,8 @@ impl Members {
             let ids = outdated.into_iter().map(|id| (id, true)).chain(unlisted.into_iter().map(|id| (id, false)));
             let then = Then::NextPage(number, self.lacking(parts.core, now, ids.collect::<BTreeMap<_, _>>()));
             self.lists.received.push_back(Message::new(members, then));
-        } else if self.lists.running.take_if(|running| running.number == number).is_some()
-            && !parts.core.phase.is_joined()
-        {
-            self.sync.first_member(parts.core, now);
+        } else if self.lists.running.take_if(|running| running.number == number).is_some() {
+            self.comparison_failed(parts.core, now);
         }
         self.merge_lists(parts, now);
     }
@@ -365,6 +364,9 @@ impl Members {
 
     fn ask_for_page(&mut self, parts: &mut Parts<'_>, now: Now, mut comparison: Comparison) {
         let Comparison { sync, number, theirs, left, is_listed, .. } = &mut comparison;
+        if self.has_restarted_since(&sync.meta) {
+            return self.comparison_failed(parts.core, now);
+        }
         if left.is_empty() {
             let has_entry = |members: &Self, id| {
                 members.list.identity(id).is_some_and(|identity| members.list.is_signed(&identity))
@@ -380,6 +382,12 @@ impl Members {
         let (peer, purpose) = (sync.responder.peer.id, RpcPurpose::CompareMembers(*number));
         if parts.core.rpc(sync.addr(), Some(peer), purpose, &request, TIMEOUT) {
             self.lists.running = Some(Comparison { asked: now.mono, ..comparison });
+        }
+    }
+
+    fn comparison_failed(&mut self, core: &mut Context, now: Now) {
+        if !core.phase.is_joined() {
+            self.sync.first_member(core, now);
         }
     }
 

@@ -17,18 +17,14 @@ fn other(n: u16, state: u8) -> MemberEntry {
     MemberEntry { meta, incarnation: 0, liveness, evidence: Evidence::Metadata, maintenance_ms: 0 }
 }
 
+fn start_of(n: u8, contacts: &[u8]) -> Start {
+    let (credential, contacts) = (manager_credential(n), contacts.iter().copied().map(addr).collect());
+    Start { id: id(n), addr: addr(n), meta: node_meta(n), credential, seed: [n; 32], ..start(contacts, Vec::new()) }
+}
+
 /// Node `n`, which has these members. Without any, it has not joined.
 fn node(n: u8, contacts: &[u8], members: Vec<MemberEntry>) -> Node {
-    let (credential, contacts) = (manager_credential(n), contacts.iter().copied().map(addr).collect());
-    let own = Start {
-        id: id(n),
-        addr: addr(n),
-        meta: node_meta(n),
-        credential,
-        seed: [n; 32],
-        ..start(contacts, Vec::new())
-    };
-    let mut node = Node::new(own, NOW);
+    let mut node = Node::new(start_of(n, contacts), NOW);
     let has_joined = !members.is_empty();
     let (list, mut parts) = node.split();
     members.into_iter().for_each(|entry| list.merge(&mut parts, NOW, entry, false));
@@ -96,6 +92,30 @@ fn sync_of_lists_with_one_difference_costs_a_small_part_of_a_list() {
     let traffic = exchange(&mut one, &mut others, |_| true);
     assert_eq!(list(&one), list(&others[0]));
     assert!(traffic.bytes < 10 * other(0, 1).encoded_len_max(), "{traffic:?}");
+}
+
+#[test]
+fn node_keeps_its_known_members_if_the_responder_restarts_between_its_digests_and_its_page() {
+    let members = Vec::from_iter((0..100).map(|n| other(n, 1)));
+    let mut two = node(2, &[], members.clone());
+    two.set_complete(NOW);
+    let metas = members.into_iter().map(|member| member.meta).chain(two.metas_of(&[id(2)]));
+    let known = metas.map(|meta| KnownMember { meta, down_since_ms: None }).collect();
+    // Node 1 asks its silent contact for the whole list, so it asks node 2 for digests.
+    let mut one = Node::new(start(vec![addr(3)], known), NOW);
+    one.handle_timeout(NOW);
+    drain(&mut one);
+    one.start_sync(addr(2), None);
+    for effect in drain(&mut one) {
+        let Effect::Rpc { id: rpc, request, .. } = effect else { continue };
+        let reply = two.handle_request(NOW, worker(1), &request).unwrap();
+        one.handle_reply(NOW, rpc, Ok((Peer { id: id(2), role: Role::Manager }, &reply)));
+    }
+
+    let restarted = Start { generation: two.identity().generation + 1, ..start_of(2, &[]) };
+    let traffic = exchange(&mut one, &mut [Node::new(restarted, NOW)], |_| true);
+    assert!(traffic.pages > 0, "{traffic:?}");
+    assert_eq!((one.known_members().len(), one.core.is_complete), (101, false));
 }
 
 #[test]
