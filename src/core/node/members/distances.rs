@@ -112,9 +112,10 @@ impl Distances {
         if rtt <= NEAR { Duration::ZERO } else { rtt + rtt / 4 }
     }
 
-    /// How long a member may be silent before it is suspected. One that was not measured yet may be the first of a new region.
+    /// How long a member may be silent before it is suspected. A member that was not measured yet may be the first of a new region.
+    /// A told distance does not shorten the time: it may arrive during a round that was timed for a near member.
     pub(super) fn patience(&self, id: NodeId, acked: Option<Duration>) -> Duration {
-        if self.get(id, acked).is_some() {
+        if self.measured(id, acked).is_some() {
             return self.trip(id, acked);
         }
         self.trip(id, acked).max(UNKNOWN + UNKNOWN / 4)
@@ -173,6 +174,7 @@ mod tests {
         let mut distances = Distances::default();
         distances.told(ID, ms(80));
         assert_eq!((distances.trip(ID, None), distances.measured(ID, None)), (ms(100), None));
+        assert_eq!(distances.patience(ID, None), ms(300));
         distances.add(ID, None, ms(0), false);
         assert_eq!((distances.trip(ID, None), distances.measured(ID, None)), (Duration::ZERO, Some(ms(0))));
     }
