@@ -91,7 +91,7 @@ use crate::wire::rpc::{Liveness, Request};
 
 /// Probes under way at once, at most. More would not end sooner.
 const PROBES_MAX: usize = 64;
-/// A node with more probes under way, own and indirect ones together, sends a third of the pings of their rounds. If all queues fill at once, each
+/// A node with more probes under way, own and indirect ones together, sends a third of the pings and repeated requests of their rounds. If all queues fill at once, each
 /// node misses each member, and its pings would keep the queues full.
 const MANY_PROBES: usize = 12;
 /// TCP probes under way at once, own and indirect ones together, at most. The other RPCs are for state.

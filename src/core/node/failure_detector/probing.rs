@@ -108,14 +108,15 @@ impl Detector {
         let probe = self.probes.get_mut(&target)?;
         probe.steps = probe.steps.saturating_add(1);
         let probe = self.probes.get(&target)?;
+        let is_taken = self.takes_ping(probe.steps.into());
         // The pings of a suspect are few, and tell it of the suspicion.
-        if probe.round().is_none() || probe.standing.is_suspect() || self.takes_ping(probe.steps.into()) {
+        if probe.round().is_none() || probe.standing.is_suspect() || is_taken {
             ping(core, members, probe.target);
         }
         let (is_odd, is_last_of_round) = (probe.steps % 2 == 1, probe.steps.is_multiple_of(PINGS_PER_ROUND));
         match probe.phase {
             _ if !self.health.is_reliable(now) => {}
-            Phase::Round(_) if is_odd => self.ask_probers(core, members, now, target),
+            Phase::Round(_) if is_odd && is_taken => self.ask_probers(core, members, now, target),
             // Without probers, a round lasts for seconds.
             Phase::Round(_) if is_last_of_round && possible_probers(members, target, 1) == 0 => {
                 self.connect(core, members, target)

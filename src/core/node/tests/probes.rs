@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::*;
+use crate::node::failure_detector::Trigger;
 use crate::wire::packet::{ProbeResult, Suspicion};
 
 /// Node 2's challenge to a target.
@@ -597,6 +598,21 @@ fn late_member_that_was_never_measured_causes_no_ping_of_all_members_beside_one_
         }
     }
     assert!(until_ms.is_some() && pinged.len() < 64, "{until_ms:?}: {} members", pinged.len());
+}
+
+#[test]
+fn node_with_many_probes_repeats_fewer_requests_to_its_probers() {
+    let datagrams_per_probe = |targets: u8| {
+        let mut harness = Harness::with_members((3..=40).map(|n| member_entry(n, Liveness::Alive)).collect());
+        merge_rest(&mut harness.node, NOW);
+        drain(&mut harness.node);
+        let (members, parts) = harness.node.split();
+        (3..3 + targets).for_each(|n| parts.detector.start(parts.core, members.list(), NOW, id(n), Trigger::Doubt));
+        let effects = (0..110).flat_map(|ms| harness.answer(&mut VecDeque::new(), ms));
+        effects.filter(|effect| matches!(effect, Effect::Send { .. })).count() / usize::from(targets)
+    };
+    let (few, many) = (datagrams_per_probe(10), datagrams_per_probe(30));
+    assert!(many * 3 <= few * 2, "{many} beside {few}");
 }
 
 #[test]
