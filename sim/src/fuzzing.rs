@@ -12,17 +12,20 @@ use crate::world::{Setup, World};
 const FORMED_US: u64 = 2_000_000;
 /// Time after the last message, in microseconds: longer than all time-outs of probes.
 const AFTERWARDS_US: u64 = 2_000_000;
+/// All pauses of an input together, in microseconds. Time alone reaches new code, so a fuzzer would fill its inputs with pauses.
+const PAUSES_MAX_US: u64 = 5_000_000;
 
 /// One of three members sends messages with any content to another one, and time passes.
 ///
 /// A message is `kind u8 | length u16 | content`. Kind 0 is the payload of a datagram, kind 1 an RPC request; kind 2 is a
-/// pause of as many milliseconds as the length says.
+/// pause of as many milliseconds as the length says, up to 5 s in all.
 pub fn messages_of_a_member(mut data: &[u8]) {
     let mut world = World::new(Setup::new(1));
     let receiver = world.spawn(&[]);
     let sender = world.spawn(&[receiver]);
     world.spawn(&[receiver]);
     world.run_for(FORMED_US);
+    let mut left_us = PAUSES_MAX_US;
     while let Some((&[kind, high, low], rest)) = data.split_first_chunk() {
         let length = u16::from_be_bytes([high, low]);
         let is_pause = kind % 3 == 2;
@@ -30,7 +33,11 @@ pub fn messages_of_a_member(mut data: &[u8]) {
         match kind % 3 {
             0 => world.send_payload(sender, receiver, content),
             1 => world.send_request(sender, receiver, content),
-            _ => world.run_for(u64::from(length) * 1_000),
+            _ => {
+                let pause_us = left_us.min(u64::from(length) * 1_000);
+                left_us -= pause_us;
+                world.run_for(pause_us);
+            }
         }
         data = rest;
     }
