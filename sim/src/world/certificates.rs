@@ -105,6 +105,7 @@ impl World {
             let trusted: Vec<_> = trusted.iter().filter_map(|ca| self.cluster.number_of(ca)).collect();
             let latest = trusted.last().copied();
             if self.host(host).trust.trusted != trusted {
+                self.judge_trust(host, &trusted);
                 self.reach_if(Rare::CaRotated, trusted.len() == 1);
                 self.host_mut(host).trust.trusted = trusted;
                 self.announce_certificate(host);

@@ -160,6 +160,18 @@ impl SpecOracle {
         self.removed.contains(&node)
     }
 
+    /// Whether a node can have a reason to stop trusting this CA: a step to another CA has followed its introduction, or its manager has
+    /// lost its rights.
+    pub(in crate::world) fn may_distrust(&self, certificate: &[u8]) -> bool {
+        let steps = self.all.iter().filter_map(|accepted| match &accepted.spec.value {
+            SpecValue::Ca(step) => Some((accepted.spec.timestamp, step.certificate == certificate)),
+            _ => None,
+        });
+        let introduced = steps.clone().filter(|(_, is_own)| *is_own).map(|(timestamp, _)| timestamp).min();
+        introduced.is_some_and(|introduced| self.demotions.contains_key(&introduced.signer))
+            || steps.clone().any(|(timestamp, is_own)| !is_own && Some(timestamp) > introduced)
+    }
+
     // ---- entries -------------------------------------------------------------------------------------------------
 
     /// Notes an entry, which the nodes in `waiting` should receive.

@@ -175,6 +175,15 @@ impl World {
         });
     }
 
+    /// The node on `host` trusts these CAs from now on. Other checks excuse nodes that do not trust each other, so each loss needs a reason.
+    pub(in crate::world) fn judge_trust(&mut self, host: HostId, trusted: &[usize]) {
+        let mut lost = self.host(host).trust.trusted.iter().copied().filter(|ca| !trusted.contains(ca));
+        let wrong = lost.find(|ca| !self.oracle.specs.may_distrust(self.cluster.ca_numbered(*ca).certificate()));
+        self.promise(Rule::Told, wrong.is_none(), |_| {
+            format!("{host} no longer trusts CA {}, although no step has ended it", wrong.unwrap_or_default())
+        });
+    }
+
     /// A manager begins the next step of a rotation to `ca`: no member that it lists may be locked out by that, or lose the proof of an entry.
     pub(in crate::world) fn judge_ca_step(&mut self, host: HostId, ca: usize, next: CaPhase) {
         let anchors = Anchors::from(self.cluster.ca_numbered(ca).anchor());
