@@ -142,6 +142,8 @@ impl World {
             let report = reports.get(&self.node_id(member)).cloned().unwrap_or_default();
             let is_sound = self.quiet_since(member).and(self.quiet_since(host)).and(self.sound_since(host, member));
             let is_sound = is_sound.is_some_and(|since_us| since_us + settle_us <= run.at_us) && self.net.is_lossless();
+            // Nodes that have all moved at once do not know each other's addresses.
+            let is_sound = is_sound && self.can_meet_since(host, member, run.at_us.saturating_sub(settle_us));
             let has_changed = self.disturbances(Harm::Silence).any(|fault| {
                 fault.is_between(host, member)
                     && fault.lasts_after(run.at_us.saturating_sub(1))
