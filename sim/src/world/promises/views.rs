@@ -22,9 +22,8 @@ impl World {
         let now_us = self.now_us();
         for table in self.oracle.endpoints.tables().collect::<Vec<_>>() {
             let content = self.oracle.endpoints.content(table);
-            // What an owner writes before it has joined, it cannot send yet.
             let owner = self.oracle.members.host(table.0 as usize);
-            let joining = owner.filter(|owner| self.node(*owner).is_some_and(|node| !node.is_joined()));
+            let joining = owner.filter(|owner| self.is_arriving(*owner, look));
             let unsent_us = joining.map_or(u64::MAX, |owner| self.host(owner).started_us());
             let known = self.promises.contents.entry(table).or_insert((content, now_us));
             *known = if known.0 == content && known.1 < unsent_us { *known } else { (content, now_us) };
@@ -42,6 +41,18 @@ impl World {
                 format!("{host} has yielded its id, and does not say that it is isolated")
             });
         }
+    }
+
+    /// Whether the tables of `owner` may still be on their way. It cannot send them before it has joined. And machines that start together can
+    /// form two groups, which get each other's tables by comparisons.
+    fn is_arriving(&self, owner: HostId, look: &Look) -> bool {
+        let (host, table) = (self.host(owner), (self.owner(owner), ATTACHMENTS));
+        let is_new = host.process() == 1 && self.now_us() < host.started_us() + look.deadlines.settle_us;
+        let is_lacking = |other: HostId| {
+            self.host(other).process() == 1
+                && self.oracle.view(other).endpoints().content(table) != self.oracle.endpoints.content(table)
+        };
+        self.node(owner).is_some_and(|node| !node.is_joined() || is_new && self.running().any(is_lacking))
     }
 
     /// The node on `host` tells its programs how far they can trust its lists.
