@@ -130,7 +130,7 @@ impl Severity {
 
 /// Makes [`FindingCode`] from one list: what each code means, its word, and the command that reports it.
 macro_rules! finding_codes {
-    ($(#[doc = $meaning:literal] $code:ident = $word:literal by $command:literal,)+) => {
+    ($(#[doc = $meaning:literal] $code:ident = $word:literal by $command:literal $(as $number:literal)?,)+) => {
         /// Code of a finding. The codes are stable. Later versions add some: match them with `_`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
@@ -139,16 +139,17 @@ macro_rules! finding_codes {
         pub enum FindingCode {
             $(
                 #[doc = $meaning]
-                $code,
+                $code $(= $number)?,
             )+
             /// A code that this version does not know, from a newer daemon.
             #[serde(other)]
-            Other,
+            // serde wants it last. It keeps its number of 0.7.0, and later codes skip that number.
+            Other = 57,
         }
 
         impl FindingCode {
             /// All codes of this version, in the order of the enum.
-            pub const ALL: [Self; Self::Other as usize] = [$(Self::$code),+];
+            pub const ALL: [Self; [$($word),+].len()] = [$(Self::$code),+];
 
             /// The word in JSON, tables and metrics.
             pub const fn word(self) -> &'static str {
@@ -294,7 +295,7 @@ finding_codes! {
     /// Published ports, tunnels or names of containers do not work on this node.
     NetworkTrouble = "network-trouble" by "status",
     /// Endpoint tables of other members have not arrived for 10 s, so answers may be out of date.
-    TablesBehind = "tables-behind" by "status",
+    TablesBehind = "tables-behind" by "status" as 58,
     /// Small requests to the tested node are answered over TCP, and a large transfer stalls.
     TransferStalls = "transfer-stalls" by "doctor",
     /// Several endpoints or services have had one address in use for 10 s.
@@ -346,7 +347,7 @@ mod tests {
     #[test]
     fn codes_are_in_order_and_have_the_same_word_in_json() {
         for (place, code) in FindingCode::ALL.into_iter().enumerate() {
-            assert_eq!(code as usize, place, "{code:?}");
+            assert_eq!(code as usize, place + usize::from(place >= FindingCode::Other as usize), "{code:?}");
             assert_eq!(serde_json::to_value(code).unwrap(), code.word());
             assert_eq!(serde_json::from_value::<FindingCode>(code.word().into()).unwrap(), code);
         }
