@@ -425,19 +425,20 @@ impl Channel {
         let key = SessionKey::new(&mut self.rng);
         self.own.previous = Some(std::mem::replace(&mut self.own.key, key));
         self.own.sends_with_previous = true;
+        self.own.informed.clear();
         self.drop_old_pairs();
     }
 
     /// From now on, datagrams are sent with the new session key.
-    pub fn use_new_key(&mut self) {
+    pub const fn use_new_key(&mut self) {
         self.own.sends_with_previous = false;
-        self.own.informed.clear();
     }
 
     /// Deletes the old session key.
     pub fn end_key_change(&mut self) {
         self.own.previous = None;
         self.use_new_key();
+        self.own.informed.clear();
         self.drop_old_pairs();
     }
 

@@ -98,9 +98,9 @@ impl Draft {
             Write::Attach { network, name, vtep, mac } => draft.attach(generation, network, name, vtep, mac),
             Write::Detach(network) => draft.detach(generation, network),
             Write::Set { network, endpoints } => draft.claim_endpoints(generation, network, endpoints, outlook),
-            Write::SetState { network, id, state } => draft.set_endpoint_state(generation, network, id, state, outlook),
+            Write::SetState { network, id, state } => draft.claim_state(generation, network, id, state, outlook),
             Write::SetHealth { network, id, failure } => draft.set_health(generation, network, id, failure),
-            Write::Replace { network, endpoints } => draft.replace_endpoints(generation, network, endpoints, outlook),
+            Write::Replace { network, endpoints } => draft.claim_instead(generation, network, endpoints, outlook),
         }?;
         Ok(self.store_deltas(core, outcome))
     }

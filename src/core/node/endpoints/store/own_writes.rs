@@ -127,7 +127,18 @@ impl EndpointStore {
     ///
     /// # Errors
     /// [`WriteError::NoEndpoint`].
-    pub(in crate::node) fn set_endpoint_state(
+    pub fn set_endpoint_state(
+        &mut self,
+        generation: u64,
+        network: NetworkId,
+        id: EndpointId,
+        state: EndpointState,
+    ) -> Result<Outcome, WriteError> {
+        self.claim_state(generation, network, id, state, None)
+    }
+
+    /// The same. With an outlook, the endpoint claims the address that it takes.
+    pub(in crate::node) fn claim_state(
         &mut self,
         generation: u64,
         network: NetworkId,
@@ -171,7 +182,17 @@ impl EndpointStore {
     ///
     /// # Errors
     /// [`WriteError`] if a limit is exceeded. Then nothing was changed.
-    pub(in crate::node) fn replace_endpoints(
+    pub fn replace_endpoints(
+        &mut self,
+        generation: u64,
+        network: NetworkId,
+        endpoints: BTreeMap<EndpointId, Endpoint>,
+    ) -> Result<Outcome, WriteError> {
+        self.claim_instead(generation, network, endpoints, None)
+    }
+
+    /// The same. With an outlook, the endpoints claim the addresses that they take.
+    pub(in crate::node) fn claim_instead(
         &mut self,
         generation: u64,
         network: NetworkId,

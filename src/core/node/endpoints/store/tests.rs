@@ -308,7 +308,7 @@ impl World {
                 let endpoints =
                     keys.into_iter().map(|key| (id(key), unique(self.count * 1_000 + u32::from(key)))).collect();
                 let Replica { store, generation, .. } = &mut self.replicas[n];
-                if let Ok(outcome) = store.replace_endpoints(*generation, net(network), endpoints, None) {
+                if let Ok(outcome) = store.claim_instead(*generation, net(network), endpoints, None) {
                     self.wrote(n, outcome);
                 }
             }
