@@ -275,7 +275,8 @@ pub(super) fn object(listed: SnapshotItem, me: NodeId) -> Object {
     match listed {
         SnapshotItem::Member(member) => Object::Members { value: Box::new(streamed_member(member, me)) },
         SnapshotItem::Spec(spec) => Object::Specs { value: Box::new(api_spec(&spec)) },
-        SnapshotItem::Attachment(owner, network, attachment, down_since_ms, _) => {
+        SnapshotItem::Attachment(owner, network, attachment, down_since_ms)
+        | SnapshotItem::MarkedAttachment(owner, network, attachment, down_since_ms, _) => {
             let value = api_attachment(owner, network, &attachment, down_since_ms);
             Object::Networks { value: Box::new(value) }
         }

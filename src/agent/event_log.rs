@@ -21,7 +21,7 @@ use super::metrics;
 use super::mutex::lock;
 use super::own_attachment::marked;
 use crate::session::{
-    Entry, Filter, History, Limits, ReadResult, ResumeError, Session, Snapshot, SnapshotItem, snapshot,
+    Entry, Filter, History, Limits, ReadResult, ResumeError, Session, Snapshot, SnapshotItem, marked_snapshot,
 };
 
 /// Kept changes: more than one for each node of a large cluster and each endpoint of a large network. So readers can
@@ -184,7 +184,7 @@ impl EventLog {
         if let Some(items) = same.and_then(|known| known.items.upgrade()) {
             return items;
         }
-        let items = snapshot(node, filter);
+        let items = marked_snapshot(node, filter);
         *latest = Some(SharedSnapshot { revision, filter: filter.clone(), items: Arc::downgrade(&items) });
         items
     }

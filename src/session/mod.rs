@@ -25,7 +25,7 @@ use gossipd_client::api::watch::CloseReason;
 use gossipd_core::node::Mutant;
 
 pub use self::history::{Entry, History, Limits, ReadResult};
-pub use self::snapshot::{DownNodes, Filter, SnapshotItem, snapshot};
+pub use self::snapshot::{DownNodes, Filter, SnapshotItem, marked_snapshot, snapshot};
 
 /// The state of the protocol core when a reader connects.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -55,12 +55,14 @@ pub enum SnapshotItem {
     Member(Member),
     /// A spec entry.
     Spec(Arc<SpecEntry>),
-    /// An attachment: owner, network, and since when the owner is down (milliseconds since the Unix epoch), and [`Node::has_tables`].
-    Attachment(NodeId, NetworkId, Attachment, Option<u64>, Option<bool>),
+    /// An attachment: owner, network, and since when the owner is down (milliseconds since the Unix epoch).
+    Attachment(NodeId, NetworkId, Attachment, Option<u64>),
     /// An endpoint, and since when its owner is down (milliseconds since the Unix epoch).
     Endpoint(EndpointName, Body, Option<u64>),
     /// An address that several endpoints have.
     Conflict(Conflict),
+    /// An attachment of this node, with the fields of [`Self::Attachment`] and [`Node::has_tables`]. Only [`marked_snapshot`] has it.
+    MarkedAttachment(NodeId, NetworkId, Attachment, Option<u64>, bool),
 }
 
 /// The nodes that are down, and since when (milliseconds since the Unix epoch).
@@ -94,6 +96,15 @@ impl DownNodes {
 /// Lists all objects that match `filter`: members, spec entries and attachments, then endpoints and conflicts by
 /// network.
 pub fn snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
+    list(node, filter, |_, _| None)
+}
+
+/// Like [`snapshot`], but this node's own attachments also say whether their tables are complete.
+pub fn marked_snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
+    list(node, filter, |owner, network| node.has_tables(owner, network))
+}
+
+fn list(node: &Node, filter: &Filter, mark: impl Fn(NodeId, NetworkId) -> Option<bool>) -> Arc<Vec<SnapshotItem>> {
     let members = node.members();
     let (tables, down_nodes) = (node.endpoints(), DownNodes::among(node, &members));
     let mut items: Vec<_> =
@@ -104,13 +115,11 @@ pub fn snapshot(node: &Node, filter: &Filter) -> Arc<Vec<SnapshotItem>> {
     if filter.wants_topic(Topic::Networks) {
         let all = tables.attachments().filter(|(_, network, _)| filter.wants_network(*network));
         items.extend(all.map(|(owner, network, attachment)| {
-            SnapshotItem::Attachment(
-                owner,
-                network,
-                attachment,
-                down_nodes.since(owner),
-                node.has_tables(owner, network),
-            )
+            let down_since_ms = down_nodes.since(owner);
+            match mark(owner, network) {
+                Some(mark) => SnapshotItem::MarkedAttachment(owner, network, attachment, down_since_ms, mark),
+                None => SnapshotItem::Attachment(owner, network, attachment, down_since_ms),
+            }
         }));
     }
     for network in tables.networks().filter(|network| filter.wants_network(*network)) {

@@ -115,8 +115,11 @@ pub(crate) fn listed(listed: &SnapshotItem) -> Option<(Key, u128)> {
     Some(match listed {
         SnapshotItem::Member(one) => (Key::Member(one.swim.identity.id), member_hash(one)),
         SnapshotItem::Spec(one) => (Key::Spec(one.key()), hash(&**one)),
-        SnapshotItem::Attachment(owner, network, one, down, has_tables) => {
-            (Key::Attachment(*owner, *network), hash((one, *down, *has_tables)))
+        SnapshotItem::Attachment(owner, network, one, down) => {
+            (Key::Attachment(*owner, *network), hash((one, *down, None::<bool>)))
+        }
+        SnapshotItem::MarkedAttachment(owner, network, one, down, has_tables) => {
+            (Key::Attachment(*owner, *network), hash((one, *down, Some(*has_tables))))
         }
         SnapshotItem::Endpoint(name, body, down) => (Key::Endpoint(*name), hash((&body.endpoint().ok()?, *down))),
         SnapshotItem::Conflict(one) => (Key::Conflict(one.network, one.addr), hash(one)),

@@ -4,7 +4,9 @@
 //! The simulator also logs the complete stream, and compares it with what each watcher receives.
 
 use gossipd::node::{Event, Node};
-use gossipd::session::{Entry, Filter, History, Limits, ResumeError, Session, Snapshot, StreamMessage, snapshot};
+use gossipd::session::{
+    Entry, Filter, History, Limits, ResumeError, Session, Snapshot, StreamMessage, marked_snapshot,
+};
 
 use super::World;
 use super::event_streams::{Stream, Watcher, WatcherCounts};
@@ -94,7 +96,7 @@ impl World {
             watcher.since = None;
         }
         let open = |since: Option<u64>| {
-            let items = if since.is_some() { Default::default() } else { snapshot(node, &Filter::all()) };
+            let items = if since.is_some() { Default::default() } else { marked_snapshot(node, &Filter::all()) };
             Session::open(Snapshot { revision, first_revision: first, items }, since, &stream.history)
         };
         let opened = open(watcher.since);
@@ -189,7 +191,8 @@ impl World {
         let (audited_us, audited_revision) = watcher.audited;
         let pause_us = if revision == audited_revision { IDLE_AUDIT_US } else { AUDIT_US };
         let is_due = now_us >= audited_us + pause_us && revision == newest;
-        let listing: Option<State> = is_due.then(|| snapshot(node, &Filter::all()).iter().filter_map(listed).collect());
+        let listing: Option<State> =
+            is_due.then(|| marked_snapshot(node, &Filter::all()).iter().filter_map(listed).collect());
         self.checks.caught_up(host, watcher.last >= newest, (watcher.last, newest));
         let Some(listing) = listing else { return };
         watcher.audited = (now_us, revision);

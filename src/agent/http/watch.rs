@@ -222,7 +222,7 @@ impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
         let batch = &mut self.batch;
         match message {
             StreamMessage::Hello => batch.line(&Line::Hello(self.hello.clone())),
-            StreamMessage::Item(SnapshotItem::Attachment(owner, network, own, down_since_ms, Some(is_complete))) => {
+            StreamMessage::Item(SnapshotItem::MarkedAttachment(owner, network, own, down_since_ms, is_complete)) => {
                 let row = api_attachment(owner, network, &own, down_since_ms);
                 let line = Line::Item(Item { object: Object::Networks { value: Box::new(row.clone()) } });
                 batch.extend(marked(&line, [(&row, is_complete)]).map(Bytes::from));
