@@ -9,7 +9,8 @@
 //! The first two rows work together. If no responder of a sync has vouched for a network, this node needs the table of each member of that network.
 //! If it has no table of a member, the member may have no endpoints, or the table may be missing. Only a sync with that member tells, so this node starts one.
 //!
-//! A node that remembers no member cannot miss any. It relies on other nodes, unless these wait themselves.
+//! A node that remembers no member cannot miss any. It relies on other nodes, unless these wait themselves. A node that is new, too, is no
+//! source for the tables of members that have started before this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,6 +46,8 @@ const AT_ONCE: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct Completeness {
     vouched: BTreeSet<Scope>,
+    /// What only other new nodes have vouched for.
+    presumed: BTreeSet<Scope>,
     /// Members whose own tables this node has from themselves.
     compared: BTreeSet<NodeId>,
     asked: BTreeMap<NodeId, Instant>,
@@ -84,7 +87,9 @@ impl Members {
         for (peer, readiness) in synced {
             self.completeness.compared.insert(peer);
             if self.vouches(parts, peer, readiness) {
-                self.completeness.vouched.extend(parts.endpoints.store().scopes_with(peer));
+                let Completeness { vouched, presumed, .. } = &mut self.completeness;
+                let scopes = if readiness == Readiness::New { presumed } else { vouched };
+                scopes.extend(parts.endpoints.store().scopes_with(peer));
             }
         }
         if !parts.core.phase.is_joined() {
@@ -92,6 +97,7 @@ impl Members {
         }
 
         let has_members = self.completeness.vouched.contains(&Scope::Attachments)
+            || self.completeness.presumed.contains(&Scope::Attachments)
             || !self.known.is_empty() && self.awaited(parts).all(|id| self.is_heard_of(id));
         let store = parts.endpoints.store();
         let lacking = self.list.iter_active().filter(|member| !self.has_tables_of(store, member)).count();
@@ -142,8 +148,10 @@ impl Members {
             Scope::Attachments => store.version(scope, id) != Version::NONE,
             Scope::Network(_) => store.version(scope, id).generation >= started,
         };
-        self.completeness.compared.contains(&id)
-            || store.scopes_with(id).all(|scope| self.completeness.vouched.contains(&scope) || is_present(scope))
+        let Completeness { vouched, presumed, compared, .. } = &self.completeness;
+        let is_earlier = started < self.meta.started_generation;
+        let is_vouched = |scope| vouched.contains(&scope) || !is_earlier && presumed.contains(&scope);
+        compared.contains(&id) || store.scopes_with(id).all(|scope| is_vouched(scope) || is_present(scope))
     }
 
     /// Whether a member runs in another process than before the start of this node. Then it probably waits, too.
