@@ -13,6 +13,7 @@ use super::known_members::is_known_only;
 use crate::node::cause::Cause;
 use crate::node::config::Config;
 use crate::node::context::{Context, Phase, RpcPurpose};
+use crate::node::counters::PacketKind;
 use crate::node::events::Event;
 use crate::node::members::member::Identity;
 use crate::node::parts::Parts;
@@ -25,6 +26,8 @@ use crate::record::{NodeId, NodeMeta, Role, Status};
 const LEAVE_DEADLINE: Duration = Duration::from_secs(2);
 /// Members that a leaving node tells before it stops waiting for an acknowledgement.
 const LEAVE_PUSHES_MAX: usize = 12;
+/// Members in one question for missed leaves. The answer is one datagram.
+const LEAVES_ASKED_AT_ONCE: usize = 4;
 /// After this time, half of the wrong failure reports are forgotten.
 const WRONG_REPORTS_HALF_LIFE: Duration = Duration::from_secs(600);
 /// Members that fail within so many milliseconds have failed at once.
@@ -90,6 +93,20 @@ impl Members {
             self.push_own_entry(core, target.copied().as_slice());
         } else if !is_under_way {
             self.leave_ended(core, false);
+        }
+    }
+
+    /// Asks a member for the metadata of some members that are down here. They may have left while this node was cut off, and no digest
+    /// shows that: digests cover only active members.
+    pub(super) fn ask_for_missed_leaves(&self, core: &mut Context) {
+        let down = self.list.iter().filter(|member| member.status == Status::Down);
+        let down = core.choose_of(down.map(|member| member.swim.identity).collect(), LEAVES_ASKED_AT_ONCE);
+        if !down.is_empty()
+            && let Some(to) = suspects::choose(core, &self.list, 1).first().copied()
+        {
+            let mut writer = core.writer();
+            writer.meta_wanted(down.iter().map(|member| member.id));
+            core.send(to, PacketKind::Metadata, writer);
         }
     }
 

@@ -146,6 +146,9 @@ impl Members {
             // Other members may not know this node's new identity yet.
             self.drive_foca(parts, now, |foca, out| foca.gossip(out));
         }
+        if !is_alone && self.sync.takes_leave_question() {
+            self.ask_for_missed_leaves(parts.core);
+        }
         let count = if now.mono < self.first_sync.awaited_until(parts.core) {
             0
         } else if let Some(likely) = self.first_contacts(parts, now, &candidates).filter(|_| is_alone) {

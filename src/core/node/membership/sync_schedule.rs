@@ -23,6 +23,8 @@ const REJOIN_INTERVAL_MAX: Duration = Duration::from_millis(700);
 const SEARCH_INTERVAL_SHARE: Duration = Duration::from_millis(100);
 /// After so many tries that time doubles, up to four times its first length. A lost member may stay away.
 const TRIES_PER_DOUBLING: u32 = 8;
+/// After a member has gone down or come back, so many searches come with a question for missed leaves.
+const LEAVE_QUESTIONS: u8 = 8;
 /// Time between two digest messages.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 /// A sync that changes more members than this makes a node catch up.
@@ -53,6 +55,8 @@ pub(super) struct SyncSchedule {
     rejoin_interval: Duration,
     /// Tries to reach a lost member since the last one went down.
     search_tries: u32,
+    /// Questions for missed leaves that are still to be asked.
+    leave_questions: u8,
     /// Time to the next full-state sync; short while syncs find differences.
     sync_interval: Duration,
     /// Until then, a sync that finds a difference is followed by another one soon.
@@ -70,6 +74,7 @@ impl SyncSchedule {
             seeds: BTreeSet::new(),
             rejoin_interval: config.rejoin_interval,
             search_tries: 0,
+            leave_questions: 0,
             sync_interval: SYNC_INTERVAL_MIN,
             catch_up_until: Instant::ZERO,
             backoff: SyncBackoff::default(),
@@ -163,6 +168,18 @@ impl SyncSchedule {
         self.search_tries = 0;
         let interval = core.jittered(search_interval(members));
         core.timers.set_by(now.mono + interval, Alarm::Rejoin);
+    }
+
+    /// A member has gone down or come back, so this node may have been cut off while another member has left.
+    pub(super) const fn may_have_missed_leave(&mut self) {
+        self.leave_questions = LEAVE_QUESTIONS;
+    }
+
+    /// Returns whether this search comes with a question for missed leaves, and counts it as asked.
+    pub(super) const fn takes_leave_question(&mut self) -> bool {
+        let is_due = self.leave_questions > 0;
+        self.leave_questions = self.leave_questions.saturating_sub(1);
+        is_due
     }
 
     // ---- syncs ---------------------------------------------------------------------------------------------------

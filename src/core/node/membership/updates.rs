@@ -56,6 +56,9 @@ impl Members {
         let Change { old, new } = change;
         let id = new.swim.identity.id;
         let has_gone_down = new.status == Status::Down && old.as_ref().is_none_or(|old| old.status != Status::Down);
+        if has_gone_down || new.status.is_up() && old.as_ref().is_some_and(|old| old.status == Status::Down) {
+            self.sync.may_have_missed_leave();
+        }
         let was_marked = parts.core.shown_down_since_ms(id, old.as_ref().and_then(Member::down_since_ms));
         let status_change =
             StatusChange { id, cause, old: old.as_ref().map(Member::state), new: Some(new.state()), was_marked };
