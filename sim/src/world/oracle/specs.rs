@@ -25,12 +25,14 @@ pub struct AcceptedSpec {
     seen: Vec<(HostId, u64)>,
     /// The nodes that have had it, the signer first, and their hosts.
     holders: Vec<(HostId, NodeId)>,
+    /// The hosts of holders whose process has ended before their disk had the entry.
+    unstored: BTreeSet<HostId>,
 }
 
 impl AcceptedSpec {
     /// Whether one of its holders runs with its disk.
     fn is_known(&self, has: impl Fn(HostId, NodeId) -> bool) -> bool {
-        self.holders.iter().any(|(host, node)| has(*host, *node))
+        self.holders.iter().any(|(host, node)| has(*host, *node) && !self.unstored.contains(host))
     }
 
     pub(in crate::world) const fn spec(&self) -> &Arc<SpecEntry> {
@@ -196,8 +198,8 @@ impl SpecOracle {
         }
         self.by_timestamp.insert(spec.timestamp, number);
         self.by_key.entry(key).or_default().push(number);
-        let (spec, holders) = (Arc::new(spec), vec![(by, signer)]);
-        self.all.push(AcceptedSpec { at_us, spec, signed, certified, waiting, seen: Vec::new(), holders });
+        let (spec, holders, unstored) = (Arc::new(spec), vec![(by, signer)], BTreeSet::new());
+        self.all.push(AcceptedSpec { at_us, spec, signed, certified, waiting, seen: Vec::new(), holders, unstored });
         self.expected_hash = None;
     }
 
@@ -215,6 +217,9 @@ impl SpecOracle {
                 accepted.holders.push((observer, node));
                 self.expected_hash = None;
             }
+            if accepted.spec.timestamp == spec.timestamp && accepted.unstored.remove(&observer) {
+                self.expected_hash = None;
+            }
             if accepted.spec.timestamp <= spec.timestamp && accepted.waiting.remove(&observer) {
                 accepted.seen.push((observer, now_us - accepted.at_us));
             }
@@ -229,10 +234,11 @@ impl SpecOracle {
         }
     }
 
-    /// The node on `host` has stopped, and does not have to receive anything.
-    pub(in crate::world) fn stop(&mut self, host: HostId) {
+    /// The node on `host` has stopped, and does not have to receive anything. `unstored`: its entries that the disk lacks.
+    pub(in crate::world) fn stop(&mut self, host: HostId, unstored: &[Timestamp]) {
         self.all.iter_mut().for_each(|accepted| {
             accepted.waiting.remove(&host);
+            accepted.unstored.extend(unstored.contains(&accepted.spec.timestamp).then_some(host));
         });
         self.expected_hash = None;
     }

@@ -125,15 +125,15 @@ impl World {
         });
     }
 
+    /// The entries that are in force on `host`, and that its disk lacks.
+    pub(in crate::world) fn unstored_specs(&self, host: HostId) -> impl Iterator<Item = &Arc<SpecEntry>> {
+        let shown = self.oracle.view(host).specs().map(|(_, shown)| &shown.spec);
+        shown.filter(move |entry| !self.has_on_disk(host, entry))
+    }
+
     /// The disk of a node at rest has the entries that are in force.
     pub(super) fn judge_stored_specs(&mut self, host: HostId) {
-        let lost = self
-            .oracle
-            .view(host)
-            .specs()
-            .map(|(_, shown)| &shown.spec)
-            .find(|entry| !self.has_on_disk(host, entry))
-            .cloned();
+        let lost = self.unstored_specs(host).next().cloned();
         self.promise(Rule::Rest, lost.is_none(), |_| {
             format!("the disk of {host} lacks {}", maybe_entry(lost.as_deref()))
         });
