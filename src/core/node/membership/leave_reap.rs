@@ -100,7 +100,9 @@ impl Members {
     /// shows that: digests cover only active members.
     pub(super) fn ask_for_missed_leaves(&self, core: &mut Context) {
         let down = self.list.iter().filter(|member| member.status == Status::Down);
-        let down = core.choose_of(down.map(|member| member.swim.identity).collect(), LEAVES_ASKED_AT_ONCE);
+        // Metadata would list a member as ready that is known only from the disk. Its first sync tells of a leave.
+        let down = down.map(|member| member.swim.identity).filter(|identity| !is_known_only(identity));
+        let down = core.choose_of(down.collect(), LEAVES_ASKED_AT_ONCE);
         if !down.is_empty()
             && let Some(to) = suspects::choose(core, &self.list, 1).first().copied()
         {
