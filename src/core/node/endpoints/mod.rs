@@ -463,6 +463,11 @@ impl Endpoints {
                 if outcome.is_behind {
                     self.want(core, now, from, VersionRef { scope, owner, version }, false);
                 }
+                // A start renews only tables with endpoints. If this node had forgotten the owner, it lacks the attachments, too.
+                if cause == Cause::Gossip && scope != Scope::Attachments {
+                    let version = Version { generation: 0, seq: 1 };
+                    self.want(core, now, from, VersionRef { scope: Scope::Attachments, owner, version }, false);
+                }
                 self.settle(core, members, now, cause, outcome);
                 Ok(is_new)
             }
