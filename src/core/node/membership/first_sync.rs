@@ -4,6 +4,8 @@
 //! endpoints. On a slow link that takes seconds, and each further request delays it. The times of the first replies and of acks
 //! show how slow the link is. So the node is patient in proportion to these times, and asks for little else.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::list_merge::TIMEOUT;
@@ -26,6 +28,8 @@ pub(super) struct FirstSync {
     short_reply: Option<Duration>,
     /// When the reply to the first request has come.
     answered: Option<Instant>,
+    /// When addresses that were asked beside the first request may be asked again. That request ends after [`TIMEOUT`], so they are few.
+    repeats: BTreeMap<SocketAddr, Instant>,
 }
 
 impl FirstSync {
@@ -43,6 +47,18 @@ impl FirstSync {
     /// Whether this node has not joined, and its first request has not ended.
     pub(super) fn is_under_way(core: &Context) -> bool {
         !core.phase.is_joined() && core.rpcs().any(|purpose| *purpose == RpcPurpose::FirstSync)
+    }
+
+    /// Returns whether a further sync with this address may start, and counts it as started. While the first request is under way, the
+    /// pauses double: the reply to the last sync may wait behind the list, and each new connection delays both by 4 KB.
+    pub(super) fn takes_sync(&mut self, core: &Context, now: Now, to: SocketAddr) -> bool {
+        let Some(asked) = self.asked.filter(|_| Self::is_under_way(core)) else { return true };
+        let due = self.repeats.entry(to).or_default();
+        let is_due = now.mono >= *due;
+        if is_due {
+            *due = now.mono + (now.mono - asked);
+        }
+        is_due
     }
 
     /// Another member has replied with its buckets.

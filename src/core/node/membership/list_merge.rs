@@ -169,7 +169,9 @@ impl Members {
     /// Another node has pushed members. A few are in force when this returns: a node that leaves relies on that.
     pub(in crate::node) fn members_pushed(&mut self, parts: &mut Parts<'_>, now: Now, members: Vec<MemberEntry>) {
         if members.len() <= MERGED_AT_ONCE {
-            return members.into_iter().for_each(|entry| self.merge(parts, now, entry, true));
+            // A single member is news also for a node that joins: it may leave.
+            let is_news = members.len() == 1 || parts.core.phase.is_joined();
+            return members.into_iter().for_each(|entry| self.merge(parts, now, entry, is_news));
         }
         self.lists.received.push_back(Message::new(members, Then::Nothing));
         self.merge_lists(parts, now);
@@ -297,7 +299,7 @@ impl Members {
             {
                 left = left.saturating_sub(self.list.is_newer_meta(&entry.meta.head).into());
                 // What a joining node learns is not new to the cluster, so it broadcasts none of it.
-                self.merge(parts, now, entry, message.is_push() || parts.core.phase.is_joined());
+                self.merge(parts, now, entry, parts.core.phase.is_joined());
             }
             message.changes += parts.core.revision - revision;
             if !message.members.is_empty() {

@@ -284,6 +284,9 @@ impl Members {
         peer: Option<NodeId>,
         timeout: Duration,
     ) {
+        if !self.first_sync.takes_sync(parts.core, now, to) {
+            return;
+        }
         let members = if parts.core.phase.is_joined() {
             Some(self.digest(parts.core).to_be_bytes())
         } else if !FirstSync::is_under_way(parts.core) && !self.has_whole_list() && self.lists.takes_whole_list(now) {

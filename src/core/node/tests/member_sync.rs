@@ -283,6 +283,29 @@ fn node_that_was_alone_syncs_as_soon_as_the_first_member_is_there() {
 }
 
 #[test]
+fn contact_is_asked_ever_more_rarely_while_its_first_list_is_under_way() {
+    let mut node = Node::new(start(vec![addr(2)], Vec::new()), NOW);
+    let mut connections = 0;
+    for now in (0..9_000).step_by(50).map(after) {
+        node.handle_timeout(now);
+        connections += rpc_count(&drain(&mut node));
+    }
+    assert!((3..=6).contains(&connections), "{connections}");
+}
+
+#[test]
+fn node_that_has_not_joined_broadcasts_no_pushed_list() {
+    for count in [10, 40] {
+        let mut node = Node::new(start(vec![addr(2)], Vec::new()), NOW);
+        let members = (2..2 + count).map(|n| member_entry(n, Liveness::Alive)).collect();
+        node.handle_request(NOW, worker(2), &Request::PushMembers { members }.to_bytes()).unwrap();
+        merge_rest(&mut node, NOW);
+        assert_eq!(node.members().len(), 1 + usize::from(count));
+        assert!(node.queue_depths().contains(&("metadata-broadcasts", 0)), "{count} members");
+    }
+}
+
+#[test]
 fn member_that_another_one_does_not_list_is_probed_at_once() {
     let mut harness = Harness::with_members(vec![member_entry(3, Liveness::Alive), member_entry(4, Liveness::Alive)]);
     harness.node.start_sync(addr(2), Some(id(2)));
