@@ -327,6 +327,7 @@ pub(crate) struct Host {
     /// Counts the processes so far, and so identifies the present one.
     process: u64,
     started_us: u64,
+    first_started_us: u64,
     node: Option<NodeUnderTest>,
     /// The identity of the running node, when it was looked at last.
     identity: Option<Identity>,
@@ -366,6 +367,7 @@ impl Host {
             has_booted: false,
             process: 0,
             started_us: 0,
+            first_started_us: u64::MAX,
             node: None,
             identity: None,
             wake_us: None,
@@ -658,6 +660,11 @@ impl Host {
         self.started_us
     }
 
+    /// When its first process has started; `u64::MAX`: none has.
+    pub(super) const fn first_started_us(&self) -> u64 {
+        self.first_started_us
+    }
+
     pub(super) const fn is_running(&self) -> bool {
         self.node.is_some()
     }
@@ -676,6 +683,7 @@ impl Host {
         self.process += 1;
         self.own_writes = OwnWrites::default();
         self.started_us = now_us;
+        self.first_started_us = self.first_started_us.min(now_us);
         self.disk.generation = self.next_generation(now_us);
     }
 

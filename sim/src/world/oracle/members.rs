@@ -3,7 +3,7 @@
 //! A member is a node id; it is named by its index here. The oracle also counts how many running nodes list each member
 //! correctly, so that convergence can be asked for at any time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -154,10 +154,10 @@ impl MemberOracle {
         !identities.is_sorted_by(|earlier, later| earlier.generation < later.generation)
     }
 
-    /// Whether a member has had one generation twice in a row.
+    /// Whether a member has had one generation twice. The process between both may have ended before any node heard of it.
     pub(in crate::world) fn has_repeated(&self, member: usize) -> bool {
         let identities = self.nodes.get(member).map(|node| node.identities.as_slice()).unwrap_or_default();
-        !identities.is_sorted_by(|earlier, later| earlier.generation != later.generation)
+        identities.iter().map(|identity| identity.generation).collect::<BTreeSet<_>>().len() < identities.len()
     }
 
     /// The highest known incarnation of a generation; none: it is not the latest generation.

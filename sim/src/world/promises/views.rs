@@ -115,7 +115,8 @@ impl World {
         let is_up =
             !was_down && self.status(observer, owner).is_some_and(Status::is_up) && self.quiet_since(owner).is_some();
         // The first start of a node may find attachments on its disk.
-        let has_run = self.host(owner).process() > 1 || self.host(owner).started_us() <= written_us;
+        let first_us = self.host(owner).first_started_us();
+        let has_run = first_us <= written_us && has_spread(first_us);
         let has_networks = [index, self.owner(observer)].iter().all(|member| is_old(&(*member, ATTACHMENTS)));
         let networks = oracle.networks(index).filter(|network| oracle.is_attached(self.owner(observer), *network));
         let mut tables = std::iter::once(ATTACHMENTS).chain(networks).map(|scope| (index, scope));
