@@ -23,8 +23,8 @@ const REJOIN_INTERVAL_MAX: Duration = Duration::from_millis(700);
 const SEARCH_INTERVAL_SHARE: Duration = Duration::from_millis(100);
 /// After so many tries that time doubles, up to four times its first length. A lost member may stay away.
 const TRIES_PER_DOUBLING: u32 = 8;
-/// After a member has gone down or come back, so many searches come with a question for missed leaves.
-const LEAVE_QUESTIONS: u8 = 8;
+/// After a member has gone down or come back, the first search and all searches within this time come with a question for missed leaves.
+const LEAVE_QUESTIONS_FOR: Duration = Duration::from_secs(3);
 /// Time between two digest messages.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 /// A sync that changes more members than this makes a node catch up.
@@ -56,7 +56,7 @@ pub(super) struct SyncSchedule {
     /// Tries to reach a lost member since the last one went down.
     search_tries: u32,
     /// Questions for missed leaves that are still to be asked.
-    leave_questions: u8,
+    leave_questions: u128,
     /// Time to the next full-state sync; short while syncs find differences.
     sync_interval: Duration,
     /// Until then, a sync that finds a difference is followed by another one soon.
@@ -163,16 +163,12 @@ impl SyncSchedule {
         core.timers.set(now.mono + interval, Alarm::Rejoin);
     }
 
-    /// A member has gone down. It, or the network on the way to it, may be back soon.
+    /// A member has gone down or come back. So lost members may be reached soon, and this node may have been cut off during a leave.
     pub(super) fn search_soon(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         self.search_tries = 0;
+        self.leave_questions = (LEAVE_QUESTIONS_FOR.as_millis() / search_interval(members).as_millis()).max(1);
         let interval = core.jittered(search_interval(members));
         core.timers.set_by(now.mono + interval, Alarm::Rejoin);
-    }
-
-    /// A member has gone down or come back, so this node may have been cut off while another member has left.
-    pub(super) const fn may_have_missed_leave(&mut self) {
-        self.leave_questions = LEAVE_QUESTIONS;
     }
 
     /// Returns whether this search comes with a question for missed leaves, and counts it as asked.

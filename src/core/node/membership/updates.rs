@@ -56,9 +56,7 @@ impl Members {
         let Change { old, new } = change;
         let id = new.swim.identity.id;
         let has_gone_down = new.status == Status::Down && old.as_ref().is_none_or(|old| old.status != Status::Down);
-        if has_gone_down || new.status.is_up() && old.as_ref().is_some_and(|old| old.status == Status::Down) {
-            self.sync.may_have_missed_leave();
-        }
+        let is_back = new.status.is_up() && old.as_ref().is_some_and(|old| old.status == Status::Down);
         let was_marked = parts.core.shown_down_since_ms(id, old.as_ref().and_then(Member::down_since_ms));
         let status_change =
             StatusChange { id, cause, old: old.as_ref().map(Member::state), new: Some(new.state()), was_marked };
@@ -82,6 +80,8 @@ impl Members {
         parts.endpoints.member_changed(parts.core, &self.list, now, &status_change);
         if has_gone_down {
             self.generations.lost_contact(id);
+        }
+        if has_gone_down || is_back {
             self.sync.search_soon(parts.core, &self.list, now);
         }
         self.foca.adapt_to_size(parts.core, self.list.active_count() + 1);
