@@ -195,7 +195,7 @@ pub(super) struct Context {
     /// Networks of this node whose tables have not come yet: see `endpoints::arrivals`.
     pub(super) awaited_networks: BTreeSet<NetworkId>,
     effects: VecDeque<Effect>,
-    rpcs: BTreeMap<RpcId, RpcPurpose>,
+    rpcs: BTreeMap<RpcId, (RpcPurpose, Option<NodeId>)>,
     rpc_count: u64,
     /// The last RPC that began before this process stood still.
     last_interrupted: RpcId,
@@ -340,7 +340,7 @@ impl Context {
         }
         self.rpc_count += 1;
         let id = RpcId(self.rpc_count);
-        self.rpcs.insert(id, purpose);
+        self.rpcs.insert(id, (purpose, peer));
         self.stats.rpcs_started += 1;
         self.effect(Effect::Rpc { id, to, peer, request: request.to_bytes(), timeout });
         true
@@ -348,12 +348,12 @@ impl Context {
 
     /// What an RPC that is under way is for.
     pub(super) fn purpose_of(&self, id: RpcId) -> Option<RpcPurpose> {
-        self.rpcs.get(&id).copied()
+        self.rpcs.get(&id).map(|(purpose, _)| *purpose)
     }
 
     /// An RPC has ended: what it was for.
     pub(super) fn rpc_ended(&mut self, id: RpcId) -> Option<RpcPurpose> {
-        self.rpcs.remove(&id)
+        self.rpcs.remove(&id).map(|(purpose, _)| purpose)
     }
 
     /// Notes whether this process has stood still for long, which overdue timers show. Call it before they are handled.
@@ -370,7 +370,12 @@ impl Context {
 
     /// RPCs under way.
     pub(super) fn rpcs(&self) -> impl ExactSizeIterator<Item = &RpcPurpose> {
-        self.rpcs.values()
+        self.rpcs.values().map(|(purpose, _)| purpose)
+    }
+
+    /// What the RPCs to this member that are under way are for.
+    pub(super) fn rpcs_to(&self, member: NodeId) -> impl Iterator<Item = &RpcPurpose> {
+        self.rpcs.values().filter(move |(_, peer)| *peer == Some(member)).map(|(purpose, _)| purpose)
     }
 
     // ---- shared decisions ----------------------------------------------------------------------------------------

@@ -183,11 +183,13 @@ impl AntiEntropy {
         }
 
         self.await_networks(core, store, peer);
+        let has_earlier = core.rpcs_to(peer.id).any(|purpose| matches!(purpose, RpcPurpose::CompareEndpoints(_)));
         let is_comparing = differs && compare(core, store, members, peer.id);
         if is_comparing || !differs {
-            // The comparison of an earlier sync may end first.
+            // An earlier comparison may end first, and the peer may have had less when that comparison began.
             let told = Readiness::of(theirs);
-            self.responders.entry(peer.id).and_modify(|earlier| *earlier = told.min(*earlier)).or_insert(told);
+            let first = if has_earlier && differs { Readiness::Waiting } else { told };
+            self.responders.entry(peer.id).and_modify(|earlier| *earlier = told.min(*earlier)).or_insert(first);
         }
         if !is_comparing {
             self.compared(core, store, members, peer, usize::MAX);
