@@ -21,13 +21,22 @@ impl Checks {
         self.check(Rule::Q1, len <= cap, || format!("{host}: {len} bytes, limit {cap}"));
     }
 
-    /// The queues of a node, and the datagram bytes it sent in the last second. `existing`: nodes that ever existed.
-    pub(crate) fn resources(&mut self, host: HostId, depths: &[(&'static str, usize)], existing: usize, bytes: u64) {
+    /// The queues of a node, and the datagram bytes it sent in the last second. `existing`: nodes that ever existed. `signed`: the
+    /// spec entries that it has made in that second. Each of them may cost a datagram for each node.
+    pub(crate) fn resources(
+        &mut self,
+        host: HostId,
+        depths: &[(&'static str, usize)],
+        existing: usize,
+        bytes: u64,
+        signed: usize,
+    ) {
         let cap = QUEUE_BASE_MAX + QUEUE_PER_NODE_MAX * existing;
         for (name, depth) in depths {
             self.check(Rule::Q3, *depth <= cap, || format!("{host}: {depth} entries in {name}, limit {cap}"));
         }
-        let budget = BYTES_BASE_MAX + BYTES_PER_NODE_MAX * existing as u64;
+        let budget =
+            BYTES_BASE_MAX + (BYTES_PER_NODE_MAX + (signed * self.datagram_bytes_max) as u64) * existing as u64;
         self.check(Rule::Q2, bytes <= budget, || format!("{host}: {bytes} bytes, budget {budget}"));
     }
 

@@ -57,7 +57,8 @@ impl World {
         let depths = node.queue_depths();
         let bytes = self.host_mut(id).take_recent_bytes();
         depths.iter().for_each(|(_, depth)| self.counters.note_queue(*depth));
-        self.checks.resources(id, &depths, self.oracle.members.count(), bytes);
+        let signed = self.oracle.specs.signed_since(self.node_id(id), self.now_us().saturating_sub(1_000_000));
+        self.checks.resources(id, &depths, self.oracle.members.count(), bytes, signed);
     }
 
     /// Compares the member list of one node with foca's.

@@ -209,6 +209,12 @@ impl SpecOracle {
         later.filter_map(|(_, number)| self.all.get(*number)).map(|accepted| (accepted.at_us, &*accepted.spec))
     }
 
+    /// How many entries a node has made since that time.
+    pub(in crate::world) fn signed_since(&self, signer: NodeId, since_us: u64) -> usize {
+        let recent = self.all.iter().rev().take_while(|accepted| accepted.at_us >= since_us);
+        recent.filter(|accepted| accepted.spec.timestamp.signer == signer).count()
+    }
+
     /// `observer` has this entry, and does not need earlier ones with its key.
     pub(in crate::world) fn note_seen(&mut self, (observer, node): (HostId, NodeId), spec: &SpecEntry, now_us: u64) {
         for number in self.by_key.get(&spec.key()).into_iter().flatten() {

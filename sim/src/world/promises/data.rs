@@ -42,7 +42,8 @@ impl World {
                 && !self.holds(observer, &observed.spec)
                 && !self.is_unproven(other, &observed.spec)
         };
-        let may_differ = mine.specs_hash() != theirs.specs_hash() && is_due(0);
+        let may_differ =
+            mine.specs_hash() != theirs.specs_hash() && is_due(0) && !self.lacks_last_ca_step(other, observer);
         let missing = may_differ.then(|| theirs.specs().map(|(_, observed)| observed).find(is_missing)).flatten();
         let missing = missing.map(|observed| observed.spec.clone());
         self.promise(Rule::Calm, missing.is_none(), |_| {
