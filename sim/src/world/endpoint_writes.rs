@@ -114,6 +114,7 @@ impl World {
         }
         if let Ok(Some(version)) = outcome {
             self.follow_tables(host);
+            self.note_new_content((self.owner(host), scope_number(version.scope)));
             // The only moment at which two nodes surely differ.
             let other = self.running().find(|other| *other != host);
             other.into_iter().for_each(|other| self.check_pair(host, other));

@@ -11,7 +11,7 @@ use crate::checks::StatusTransition;
 use crate::results::outcome::StatusChange;
 use crate::scenario::hunt::parts::Moment;
 use crate::world::World;
-use crate::world::host::{Host, HostId};
+use crate::world::host::HostId;
 use crate::world::node_under_test::NodeUnderTest;
 
 /// In larger worlds the first appearances of members are not kept.
@@ -273,9 +273,10 @@ impl World {
         if row.incarnation <= known {
             return;
         }
-        // A wiped host runs another member, which only knows this one from others.
-        let host = members.host(member).map(|host| self.host(host)).filter(|host| host.member() == member);
-        let listed = host.and_then(Host::node).map(NodeUnderTest::members).unwrap_or_default();
+        // A wiped host runs another member, and a clone may have kept the id.
+        let node =
+            self.running().filter_map(|host| self.host(host).node()).find(|node| node.identity() == row.identity);
+        let listed = node.map(NodeUnderTest::members).unwrap_or_default();
         let own = listed.iter().find(|own| own.swim.identity == row.identity).map(|own| own.swim.incarnation);
         // A process that has ended cannot be asked. The next process may repeat its generation at another address.
         let has_ended = members.running(member) != Some(row.identity);

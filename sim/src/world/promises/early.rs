@@ -49,7 +49,9 @@ impl World {
             });
         }
         if new.status == Status::Ready && old.is_some_and(|old| old.status == Status::Suspect) {
-            self.promises.refuted_us.insert((observer, member), now_us);
+            // Listeners learn of a new start up to a second late.
+            let held_us = if old.is_some_and(|old| old.swim.identity != identity) { 1_000_000 } else { 0 };
+            self.promises.refuted_us.insert((observer, member), now_us.saturating_sub(held_us));
         }
         let is_first = match new.status {
             Status::Ready => false,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gossipd::node::{SpecChange, SpecChangeError, micros};
-use gossipd::record::spec::{CaPhase, SpecEntry, SpecField, SpecValue, Subject};
+use gossipd::record::spec::{CaPhase, SpecEntry, SpecField, SpecKey, SpecValue, Subject};
 use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
@@ -56,8 +56,12 @@ impl World {
         let me = self.node_id(host);
         let is_own_drain = change.subject == Subject::Node(me)
             && matches!(change.value, SpecValue::Availability(Availability::Pause | Availability::Drain));
-        let own_role = self.node(host)?.node_spec(me).role();
-        if is_own_drain || !self.host(host).is_manager() || own_role == Some(Role::Worker) {
+        // A certificate outranks an earlier demotion, also if the promotion behind it has turned out to be void.
+        let role = self.node(host)?.spec(&SpecKey { subject: Subject::Node(me), field: SpecField::Role });
+        let is_demoted = role.is_some_and(|role| {
+            role.value == SpecValue::Role(Role::Worker) && role.timestamp.at > self.host(host).role_set_at()
+        });
+        if is_own_drain || !self.host(host).is_manager() || is_demoted {
             return Some(is_own_drain);
         }
         if self.oracle.specs.was_demoted(me) {

@@ -55,6 +55,11 @@ impl World {
         self.node(owner).is_some_and(|node| !node.is_joined() || is_new && self.running().any(is_lacking))
     }
 
+    /// A table has changed. Until the next look, it may change back to what the last look has seen.
+    pub(in crate::world) fn note_new_content(&mut self, table: TableId) {
+        self.promises.contents.remove(&table);
+    }
+
     /// The node on `host` tells its programs how far they can trust its lists.
     pub(in crate::world) fn judge_new_view(&mut self, host: HostId, view: View) {
         if !self.promises.are_judged {
