@@ -44,6 +44,8 @@ impl World {
             }
             2 => self.sealed_by_stranger(host, true, rng),
             3 => self.sealed_by_stranger(host, false, rng),
+            // A node and its clone take turns in the lists of others, which forget the window of each key (`docs/security.md`).
+            4 if self.hosts().any(|other| self.is_cloned(other)) => None,
             4 => self.earlier_datagram(host, rng),
             _ => {
                 let other = HostId::new(rng.random_range(0..self.hosts.count().max(1)));

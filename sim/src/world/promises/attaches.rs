@@ -25,6 +25,8 @@ pub(super) struct Attaches {
     begun_us: BTreeMap<(HostId, NetworkId), u64>,
     /// Since when it has waited in a settled cluster.
     waiting_us: BTreeMap<(HostId, NetworkId), u64>,
+    /// When it has detached last.
+    detached_us: BTreeMap<(HostId, NetworkId), u64>,
 }
 
 impl World {
@@ -38,6 +40,9 @@ impl World {
         if old.is_none() && has_tables.1.is_some() {
             self.promises.attaches.begun_us.insert(key, now_us);
             self.promises.attaches.waiting_us.remove(&key);
+        }
+        if new.is_none() && has_tables.0.is_some() {
+            self.promises.attaches.detached_us.insert(key, now_us);
         }
         if new.is_none() || has_tables.1 != Some(true) {
             return;
@@ -57,6 +62,14 @@ impl World {
                 )
             });
         }
+    }
+
+    /// Whether a detach of `owner` may still have been on its way at that time. A node that gets it late drops the owner's next table, and
+    /// fetches it again (`docs/limits.md`).
+    pub(super) fn may_detach_late(&self, owner: HostId, scope: Scope, at_us: u64) -> bool {
+        let Scope::Network(network) = scope else { return false };
+        let detached_us = self.promises.attaches.detached_us.get(&(owner, network));
+        detached_us.is_some_and(|us| *us <= at_us && us + self.deadlines().spread_us > at_us)
     }
 
     /// Whether all nodes had time to get all tables before `begun_us`. Processes may have ended, with their disks intact.

@@ -181,10 +181,12 @@ impl World {
     /// The node on `host` says that it is isolated: some member or path has to be silent, and not only to refuse connections.
     pub(super) fn judge_isolation(&mut self, host: HostId) {
         let since_us = self.now_us().saturating_sub(self.deadlines().settle_us);
+        let is_joining = self.node(host).is_some_and(|node| !node.is_joined());
         let is_reason = |fault: &Disturbance| match fault.fault.what {
-            // A member that has announced its restart is not probed, so its refusals are not seen.
+            // Refusals are seen only by a probe's connection. A member that has announced its restart is not probed, and a node that joins
+            // only pings.
             What::Kill { new_address, announce_s, .. } => {
-                new_address || announce_s.is_some() && fault.lasts_after(since_us)
+                new_address || (announce_s.is_some() || is_joining) && fault.lasts_after(since_us)
             }
             What::Leave => false,
             _ => fault.harm != Harm::Nothing && fault.lasts_after(since_us),

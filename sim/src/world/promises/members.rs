@@ -115,7 +115,10 @@ impl World {
             .view(observer)
             .iter()
             .any(|(_, row)| is_former(row) && row.meta.as_ref().is_none_or(|meta| meta.maintenance_s == 0));
-        self.promise_in_time(look, (observer, subject, Topic::Predecessor), is_gone, |_| {
+        // Only a ready node replaces another node, and a node that has announced a shutdown stays suspect.
+        let shuts_down =
+            self.row(observer, subject).and_then(|row| row.meta.as_ref()).is_some_and(|meta| *meta.shuts_down);
+        self.promise_in_time(look, (observer, subject, Topic::Predecessor), is_gone || shuts_down, |_| {
             format!("{observer} still lists the former node at the address of {subject}")
         });
     }

@@ -214,7 +214,8 @@ impl World {
                     report.at_us < *written_us && report.revision.is_some_and(|revision| revision < node.revision())
                 });
                 let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
-                !holds || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
+                let was_dropped = !is_held && self.may_detach_late(wait.by.host, version.scope, *written_us);
+                !holds || was_dropped || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
             }
         }
     }
