@@ -104,7 +104,11 @@ impl World {
             |host: HostId| self.host(host).is_manager() && !self.oracle.specs.was_demoted(self.node_id(host));
         let can_store = self.disturbances(Harm::Disk).all(|fault| fault.to_us.is_some());
         let can_end = look.is_settled && can_store && self.running().all(can_follow) && self.running().any(is_manager);
-        let change = node.authorities().change.filter(|_| can_end).map(|change| (change.phase, change.waiting));
+        let change = node
+            .authorities()
+            .change
+            .filter(|_| can_end && !self.has_ca_of_lost_rotation(observer))
+            .map(|change| (change.phase, change.waiting));
 
         let since_us = self.wrong_since((observer, observer, Topic::Rotation), change.is_none());
         let signed_us = self

@@ -195,7 +195,11 @@ impl World {
         let signed_ms = self.host(host).now(self.now_us()).unix_ms.saturating_sub(self.deadlines().settle_us / 1_000);
         let is_old = |signed: &SignedSpec| {
             let value = signed.entry().ok().filter(|entry| !entry.is_deletion() && entry.timestamp.at.ms() < signed_ms);
-            value.is_some_and(|value| signed.proof(&anchors, value.timestamp.signer).is_err())
+            // A process that ends just after a rotation leaves the replaced steps on its disk. No node needs them.
+            let is_replaced = |entry: &SpecEntry| matches!(&entry.value, SpecValue::Ca(step) if step.phase != CaPhase::Only && self.cluster.number_of(&step.certificate) != Some(ca));
+            value
+                .filter(|value| !is_replaced(value))
+                .is_some_and(|value| signed.proof(&anchors, value.timestamp.signer).is_err())
         };
         let is_calm = self
             .promises
