@@ -344,6 +344,7 @@ impl Spec {
             entries.push(entry);
         }
         check_labels(members, &entries)?;
+        share_time(&mut entries);
         Ok(entries.iter().map(|entry| SignedSpec::sign(entry, self.cluster, &self.credential)).collect())
     }
 
@@ -574,6 +575,17 @@ pub(super) fn publish(core: &mut Context, change: &EntryChange) -> Cause {
         core.effect(Event::Spec { revision: core.revision, cause, old, new });
     }
     cause
+}
+
+/// Gives registers that are written together the same time, so that a write of another manager is earlier or later than all of them.
+/// A register that follows a false date keeps its later time.
+fn share_time(entries: &mut [SpecEntry]) {
+    let times = entries.iter().map(|entry| entry.timestamp.at);
+    let latest = times.filter(|at| at.ms() <= CLOCK_MS_MAX).max().unwrap_or_default();
+    let slots: BTreeSet<_> = entries.iter().map(SpecEntry::slot).collect();
+    if slots.len() == entries.len() && entries.iter().all(|entry| matches!(entry.value, SpecValue::Register(..))) {
+        entries.iter_mut().for_each(|entry| entry.timestamp.at = entry.timestamp.at.max(latest));
+    }
 }
 
 /// Checks that no node gets too many labels.

@@ -1,6 +1,7 @@
 //! Wrong clocks and forged times do not undo spec entries. Nor does a long absence of a node.
 
 use super::*;
+use crate::record::spec::CLOCK_MS_MAX;
 use crate::wire::packet::StateDigest;
 
 fn drain_change(n: u8) -> SpecChange {
@@ -100,4 +101,18 @@ fn role_of_a_manager_that_all_have_forgotten_can_be_changed() {
     assert!(harness.node.handle_spec(NOW, promotion, News::Old));
     let demotion = harness.change_spec(after(1).unix_ms, role(Role::Worker)).unwrap();
     assert!(harness.is_in_force(&demotion));
+}
+
+#[test]
+fn registers_of_one_write_get_the_same_time_but_for_one_that_follows_a_false_date() {
+    let register = |name: &str| SpecValue::Register(name.to_owned(), Some("v".to_owned()));
+    let mut harness = Harness::new();
+    let false_date = Hlc::from_ms(CLOCK_MS_MAX + 1);
+    let dated = sign_spec(&manager_credential(9), false_date, Subject::Cluster, register("dated"));
+    assert!(harness.node.handle_spec(NOW, dated, News::Old));
+    let change =
+        |name| SpecChange { subject: Subject::Cluster, value: register(name), reason: None, deadline_ms: None };
+    let signed = harness.node.handle_spec_changes(NOW, ["a", "dated", "b"].map(change).into()).unwrap();
+    let [a, dated, b] = [0, 1, 2].map(|n| signed[n].entry().unwrap().timestamp.at);
+    assert!(a == b && a.ms() == NOW.unix_ms && dated > false_date, "{a:?} {dated:?} {b:?}");
 }
