@@ -253,6 +253,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/self/metadata",
         "/v1/self/applied",
         "/v1/self/reports/{reference}",
+        "/v1/registers",
         "/v1/registers/{reference}",
         "/v1/specs",
         "/v1/backup",

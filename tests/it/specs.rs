@@ -4,6 +4,7 @@
 use gossipd::api::{ManagerStatus, Member, Specs};
 use gossipd::record::{Availability, Role, Status};
 use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 
 use crate::harness::{
     Node, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for, wait_for_token, wait_not_listed,
@@ -468,4 +469,57 @@ fn register_is_set_by_managers_only_and_survives_restarts() {
     assert_eq!(value(&nodes[1]), "web=3");
     let deleted = put(&nodes[0], &format!(r#"{{"value":null,"if_version":{version},"wait":"10s"}}"#));
     assert_eq!((deleted.status, nodes[1].get("/v1/registers/scheduler").status), (200, 404), "{deleted:?}");
+}
+
+#[test]
+fn several_registers_are_set_together_or_not_at_all() {
+    let nodes = start_cluster(&["manager", "worker"]);
+    let post = |node: &Node, registers: Value| {
+        node.post("/v1/registers", &json!({ "registers": registers, "wait": "10s" }).to_string())
+    };
+    let value = |node: &Node, name: &str| node.get(&format!("/v1/registers/{name}")).json()["value"].clone();
+    let first =
+        post(&nodes[0], json!([{ "name": "b", "value": "1", "if_version": 0 }, { "name": "a", "value": "1" }])).json();
+    let [b, a] = [0, 1].map(|n| &first["registers"][n]);
+    assert!(b["key"] == "b" && a["version"] == b["version"] && first["unconfirmed"] == json!([]), "{first}");
+    assert_eq!([value(&nodes[1], "a"), value(&nodes[1], "b")], ["1", "1"]);
+
+    let full =
+        |count| Value::from_iter((0..count).map(|n| json!({ "name": format!("r{n}"), "value": "\"".repeat(512) })));
+    let beside_a = |other: Value| json!([{ "name": "a", "value": "2" }, other]);
+    for (node, registers, status, text) in [
+        (0, beside_a(json!({ "name": "b", "value": "2", "if_version": 0 })), 409, "register b does not have version 0"),
+        (0, beside_a(json!({ "name": "b", "value": "x".repeat(513) })), 400, "up to 512 bytes"),
+        (0, beside_a(json!({ "name": "a", "value": "3" })), 400, "twice"),
+        (0, json!([]), 400, "expected 1 to 128"),
+        (0, full(129), 400, "expected 1 to 128"),
+        (1, beside_a(json!({ "name": "b", "value": "2" })), 409, "not-manager"),
+    ] {
+        let refused = post(&nodes[node], registers);
+        assert!(refused.status == status && refused.body.contains(text), "{refused:?}");
+        assert_eq!([value(&nodes[node], "a"), value(&nodes[node], "b")], ["1", "1"]);
+    }
+
+    let changed = post(&nodes[0], beside_a(json!({ "name": "b", "value": null, "if_version": b["version_string"] })));
+    assert_eq!(changed.status, 200, "{changed:?}");
+    assert_eq!([value(&nodes[1], "a"), value(&nodes[1], "b")], [json!("2"), Value::Null]);
+    let largest = post(&nodes[0], full(128));
+    assert!(largest.status == 200 && largest.json()["unconfirmed"] == json!([]), "{}", largest.status);
+    assert!((0..128).all(|n| value(&nodes[1], &format!("r{n}")).is_string()));
+}
+
+#[test]
+fn one_of_several_writes_with_the_same_conditions_in_any_order_succeeds() {
+    let node = Node::started("a");
+    node.init();
+    let post = |first: usize| {
+        let change =
+            |n| json!({ "name": format!("r{}", (first + n) % 8), "value": first.to_string(), "if_version": 0 });
+        node.post("/v1/registers", &json!({ "registers": Value::from_iter((0..8).map(change)) }).to_string()).status
+    };
+    let mut statuses = std::thread::scope(|scope| {
+        [0, 1, 2, 3, 4, 5, 6, 7].map(|first| scope.spawn(move || post(first))).map(|thread| thread.join().unwrap())
+    });
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409, 409, 409, 409, 409, 409]);
 }

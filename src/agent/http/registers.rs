@@ -5,13 +5,18 @@
 //!
 //! A group that is alone may lack the registers of its cluster. So its new registers get a time in 1970, and lose when both meet.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
-use gossipd_client::api::{Problem, ProblemKind, RegisterRequest, RegisterResponse, SpecEntry};
+use gossipd_client::api::{
+    Problem, ProblemKind, REGISTERS_AT_ONCE_MAX, RegisterChange, RegisterRequest, RegisterResponse, RegistersRequest,
+    RegistersResponse, SpecEntry,
+};
 use gossipd_core::node::SpecChange;
-use gossipd_core::record::spec::{self, Hlc, SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::record::spec::{Hlc, SpecField, SpecKey, SpecValue, Subject};
 use gossipd_core::reserved::reserved_prefix;
 use gossipd_core::wire::signed_spec::SignedSpec;
 use tokio::time::{Instant, timeout};
@@ -33,7 +38,11 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(5);
 const EARLY_MS: u64 = 1 << 32;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!("/v1/registers/{reference}", get(get_register), put(set_register)))
+    Routes::new().routes(routes!("/v1/registers", post(set_registers))).routes(routes!(
+        "/v1/registers/{reference}",
+        get(get_register),
+        put(set_register)
+    ))
 }
 
 /// The entry that sets a register, or has deleted it.
@@ -66,8 +75,48 @@ async fn set_register(
     Reference(name): Reference,
     Body(request): Body<RegisterRequest>,
 ) -> Answer<RegisterResponse> {
-    let (membership, mut wait) = (daemon.member()?, parse_wait(request.wait.as_deref())?);
-    if request.if_version.is_some() && membership.core.progress().is_forming {
+    let RegisterRequest { value, if_version, reason, wait } = request;
+    let change = RegisterChange { name, value, if_version, reason };
+    let Json(RegistersResponse { mut registers, unconfirmed }) = write(daemon.member()?, vec![change], wait).await?;
+    let register = registers.pop().ok_or_else(|| Problem::internal("no entry was signed"))?;
+    Ok(Json(RegisterResponse { register, unconfirmed }))
+}
+
+/// Set or delete several registers. Only on managers.
+///
+/// The manager stores all of them in one write to its disk. If it refuses one, as for its `if_version`, it writes none. Other nodes and
+/// subscribers get them one by one. All else is as for a single register.
+#[cfg_attr(test, utoipa::path(post, path = "/v1/registers", request_body = RegistersRequest,
+    responses((status = 200, description = "Set.", body = RegistersResponse), openapi::OfSpec)))]
+async fn set_registers(
+    State(daemon): App,
+    _: MayWrite,
+    Body(request): Body<RegistersRequest>,
+) -> Answer<RegistersResponse> {
+    let RegistersRequest { registers, wait } = request;
+    if !(1..=REGISTERS_AT_ONCE_MAX).contains(&registers.len()) {
+        let count = registers.len();
+        return Err(ProblemKind::BadRequest
+            .problem(format!("the request has {count} registers: expected 1 to {REGISTERS_AT_ONCE_MAX}")));
+    }
+    let mut names = BTreeSet::new();
+    if let Some(RegisterChange { name, .. }) = registers.iter().find(|change| !names.insert(&change.name)) {
+        return Err(ProblemKind::BadRequest
+            .problem(format!("the request has register {name:?} twice: name each register once")));
+    }
+    write(daemon.member()?, registers, wait).await
+}
+
+/// Writes registers as soon as this node can compare their versions.
+async fn write(
+    membership: Arc<Membership>,
+    changes: Vec<RegisterChange>,
+    wait: Option<String>,
+) -> Answer<RegistersResponse> {
+    let mut wait = parse_wait(wait.as_deref())?;
+    if let Some(RegisterChange { name, .. }) = changes.iter().find(|change| change.if_version.is_some())
+        && membership.core.progress().is_forming
+    {
         let started = Instant::now();
         let joined = timeout(
             wait.unwrap_or_else(|| patience(&membership)),
@@ -80,7 +129,16 @@ async fn set_register(
         })??;
         wait = wait.map(|wait| wait.saturating_sub(started.elapsed()));
     }
-    uncancelled(async move { set(&membership, name, request, wait).await }).await
+    uncancelled(async move {
+        let signed = store(&membership, changes).await?;
+        let unconfirmed = wait_for_acks(&membership, &signed, wait).await?;
+        let registers = signed.iter().map(|signed| signed.entry().map(|entry| api_spec(&entry)));
+        Ok(RegistersResponse {
+            registers: registers.collect::<Result<_, _>>().map_err(Problem::internal)?,
+            unconfirmed,
+        })
+    })
+    .await
 }
 
 /// How long a conditional write without `wait` waits. The wait of a founder's group has a known end, and a boot script should not fail for it.
@@ -98,73 +156,80 @@ fn early_time(changed_at: Option<Hlc>, now_ms: u64) -> Option<Hlc> {
     }
 }
 
-/// Writes a register so that it loses against the register of a cluster that this group has not met.
-async fn write_early(membership: &Membership, change: SpecChange) -> Result<Vec<SignedSpec>, Problem> {
+/// Whether a register loses against that of a cluster which this lone group has not met. The services agent and the daemon compare the
+/// times of their own registers.
+fn may_be_early(name: &str) -> bool {
+    reserved_prefix(name).is_none()
+}
+
+/// Writes the registers of a lone group, with [early times](early_time).
+async fn write_early(membership: &Membership, changes: Vec<SpecChange>) -> Result<Vec<SignedSpec>, Problem> {
     let Membership { trust, core, .. } = membership;
-    let key = SpecKey { subject: change.subject, field: change.value.field() };
-    let changed_at = core.query(move |node| node.spec_changed_at(&key)).await?;
-    let Some(at) = early_time(changed_at, unix_ms(SystemTime::now())) else {
-        return Ok(core.change_specs(vec![change]).await?);
-    };
-    // The protocol core checks the change as any other.
-    let (credential, mut early) = (trust.credential(), Vec::new());
-    for checked in core.sign(credential.clone(), vec![change]).await? {
+    let (credential, now_ms, mut early) = (trust.credential(), unix_ms(SystemTime::now()), Vec::new());
+    // The protocol core checks the changes as any others.
+    for checked in core.sign(credential.clone(), changes).await? {
         let mut entry = checked.entry().map_err(Problem::internal)?;
-        entry.timestamp.at = at;
+        if matches!(&entry.value, SpecValue::Register(name, _) if may_be_early(name)) {
+            let key = entry.key();
+            let changed_at = core.query(move |node| node.spec_changed_at(&key)).await?;
+            entry.timestamp.at = early_time(changed_at, now_ms).unwrap_or(entry.timestamp.at);
+        }
         early.push(SignedSpec::sign(&entry, trust.stored().cluster_id, &credential));
     }
     Ok(core.store_specs(early).await?)
 }
 
-async fn set(
-    membership: &Membership,
-    name: String,
-    request: RegisterRequest,
-    wait: Option<Duration>,
-) -> Result<RegisterResponse, Problem> {
-    let RegisterRequest { value, if_version, reason, wait: _ } = request;
-    check_unlocked(membership)?;
-    // The services agent and the daemon compare the times of their registers.
-    let is_reserved = reserved_prefix(&name).is_some();
-    let is_early = !is_reserved && membership.surroundings.alone_since_ms(SystemTime::now()).is_some();
-    let locks = &membership.register_locks;
-    let place = usize::try_from(BuildHasherDefault::<DefaultHasher>::default().hash_one(&name) % locks.len() as u64);
-    let lock = place.ok().and_then(|place| locks.get(place)).ok_or_else(|| Problem::internal("no lock"))?;
-    let held = if if_version.is_some() || is_early {
-        (Some(lock.write().await), None)
-    } else {
-        (None, Some(lock.read().await))
+/// Refuses a write that names another version than the register has here.
+async fn check_version(membership: &Membership, change: &RegisterChange) -> Result<(), Problem> {
+    let RegisterChange { name, if_version: Some(expected), .. } = change else { return Ok(()) };
+    let present = entry(membership, name).await?.filter(|entry| entry.value.is_some());
+    let found = present.as_ref().map_or(0, |entry| entry.version);
+    if found == *expected {
+        return Ok(());
+    }
+    let what = match present {
+        Some(entry) => format!("node {} has set it to version {found} at {}", entry.by, entry.at),
+        None => "it does not exist".to_owned(),
     };
-    if let Some(expected) = if_version {
-        let present = entry(membership, &name).await?.filter(|entry| entry.value.is_some());
-        let found = present.as_ref().map_or(0, |entry| entry.version);
-        if found != expected {
-            let what = match present {
-                Some(entry) => format!("node {} has set it to version {found} at {}", entry.by, entry.at),
-                None => "it does not exist".to_owned(),
-            };
-            // Only for the message: versions that round to the same number can be different writes.
-            let advice = if expected as f64 == found as f64 {
-                ". If your language has rounded the number, as JavaScript does, send version_string as if_version"
-            } else {
-                ""
-            };
-            return Err(ProblemKind::Conflict
-                .problem(format!("register {name} does not have version {expected}: {what}; read it again{advice}")));
+    // Only for the message: versions that round to the same number can be different writes.
+    let advice = if *expected as f64 == found as f64 {
+        ". If your language has rounded the number, as JavaScript does, send version_string as if_version"
+    } else {
+        ""
+    };
+    Err(ProblemKind::Conflict
+        .problem(format!("register {name} does not have version {expected}: {what}; read it again{advice}")))
+}
+
+/// Stores registers, and puts them in force on this node.
+async fn store(membership: &Membership, changes: Vec<RegisterChange>) -> Result<Vec<SignedSpec>, Problem> {
+    check_unlocked(membership)?;
+    let is_early = changes.iter().any(|change| may_be_early(&change.name))
+        && membership.surroundings.alone_since_ms(SystemTime::now()).is_some();
+    // All requests take the locks in the same order, so that no two of them wait for each other.
+    let (locks, mut is_exclusive) = (&membership.register_locks, BTreeMap::new());
+    for change in &changes {
+        let place = BuildHasherDefault::<DefaultHasher>::default().hash_one(&change.name) % locks.len() as u64;
+        *is_exclusive.entry(place).or_insert(is_early) |= change.if_version.is_some();
+    }
+    let (mut exclusive, mut shared) = (Vec::new(), Vec::new());
+    for (place, lock) in (0..).zip(locks) {
+        match is_exclusive.get(&place) {
+            Some(true) => exclusive.push(lock.write().await),
+            Some(false) => shared.push(lock.read().await),
+            None => {}
         }
     }
-    let value = SpecValue::Register(name, value);
-    let change = SpecChange { subject: Subject::Cluster, value, reason, deadline_ms: None };
-    let signed = if is_early {
-        write_early(membership, change).await?
-    } else {
-        membership.core.change_specs(vec![change]).await?
-    };
-    drop(held);
-    let unconfirmed = wait_for_acks(membership, &signed, wait).await?;
-    let entry: Option<spec::SpecEntry> = signed.first().and_then(|signed| signed.entry().ok());
-    let register = entry.map(|entry| api_spec(&entry)).ok_or_else(|| Problem::internal("no entry was signed"))?;
-    Ok(RegisterResponse { register, unconfirmed })
+    for change in &changes {
+        check_version(membership, change).await?;
+    }
+    let changes = Vec::from_iter(changes.into_iter().map(|RegisterChange { name, value, reason, .. }| SpecChange {
+        subject: Subject::Cluster,
+        value: SpecValue::Register(name, value),
+        reason,
+        deadline_ms: None,
+    }));
+    if is_early { write_early(membership, changes).await } else { Ok(membership.core.change_specs(changes).await?) }
 }
 
 #[cfg(test)]

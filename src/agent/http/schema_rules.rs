@@ -74,10 +74,12 @@ fn add_version_strings(components: &mut Components) {
     if let Some(RefOr::T(Schema::Object(entry))) = components.schemas.get_mut("SpecEntry") {
         entry.properties.insert("version_string".to_owned(), digits().into());
     }
-    if let Some(RefOr::T(Schema::Object(request))) = components.schemas.get_mut("RegisterRequest")
-        && let Some(version) = request.properties.get_mut("if_version")
-    {
-        *version = Schema::OneOf(OneOfBuilder::new().item(version.clone()).item(digits()).build()).into();
+    for name in ["RegisterRequest", "RegisterChange"] {
+        if let Some(RefOr::T(Schema::Object(request))) = components.schemas.get_mut(name)
+            && let Some(version) = request.properties.get_mut("if_version")
+        {
+            *version = Schema::OneOf(OneOfBuilder::new().item(version.clone()).item(digits()).build()).into();
+        }
     }
 }
 

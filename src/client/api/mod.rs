@@ -57,8 +57,9 @@ pub use self::publish::check_publish_agents;
 pub use self::services::{ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus};
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
-    LeaderLine, LeaderRequest, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse, SpecEntry, Specs,
-    UpdateRequest, UpdateResponse,
+    LeaderLine, LeaderRequest, REGISTERS_AT_ONCE_MAX, RegisterChange, RegisterRequest, RegisterResponse,
+    RegistersRequest, RegistersResponse, RemoveRequest, RemoveResponse, SpecEntry, Specs, UpdateRequest,
+    UpdateResponse,
 };
 pub use self::status::{
     ClusterStatus, Finding, FindingCode, ManagerCounts, NodeCounts, ProfileStatus, ProgramReport, Severity,

@@ -110,6 +110,55 @@ pub struct RegisterResponse {
     pub unconfirmed: Vec<NodeId>,
 }
 
+/// Registers in one [`RegistersRequest`], at most.
+pub const REGISTERS_AT_ONCE_MAX: usize = 128;
+
+/// Sets or deletes one register, as a part of a [`RegistersRequest`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct RegisterChange {
+    /// Name of the register.
+    #[cfg_attr(feature = "schema", schema(example = "scheduler"))]
+    pub name: String,
+    /// New value. `null` deletes the register.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schema(value_type = Option<schema::RegisterValue>))]
+    pub value: Option<String>,
+    /// Only if this manager knows the register at this version. 0: only if there is no such register.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "version")]
+    pub if_version: Option<u64>,
+    /// Reason, shown with the spec entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(value_type = Option<schema::Reason>))]
+    pub reason: Option<String>,
+}
+
+/// Body of `POST /v1/registers`: sets all of these registers, or none of them. Only on managers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct RegistersRequest {
+    /// Each name may occur once.
+    #[cfg_attr(feature = "schema", schema(min_items = 1, max_items = 128))]
+    pub registers: Vec<RegisterChange>,
+    /// Respond when all live nodes have all changes, at latest after this time ("30s", at most 10 minutes).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(value_type = Option<schema::Period>))]
+    pub wait: Option<String>,
+}
+
+/// Response of `POST /v1/registers`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+pub struct RegistersResponse {
+    /// The new entries, in the order of the request.
+    pub registers: Vec<SpecEntry>,
+    /// With `wait`: nodes that have not confirmed all changes in time.
+    #[serde(default)]
+    pub unconfirmed: Vec<NodeId>,
+}
+
 /// Body of `POST /v1/leader`: registers the scheduler on this node as the leader, until the connection ends. Only on
 /// managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,9 +45,9 @@ use crate::api::{
     AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
     ForceClusterResponse, Health, HistoryEntry, HistoryQuery, InitRequest, InitResponse, JoinRequest, JoinResponse,
     JoinToken, LeaveOptions, LeaveOutcome, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata,
-    NamedAppliedReport, ProgramReport, RegisterRequest, RegisterResponse, RemoveRequest, RemoveResponse,
-    RotateCaRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs, StatusReport, UpdateRequest,
-    UpdateResponse,
+    NamedAppliedReport, ProgramReport, RegisterRequest, RegisterResponse, RegistersRequest, RegistersResponse,
+    RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs,
+    StatusReport, UpdateRequest, UpdateResponse,
 };
 use crate::record::Role;
 
@@ -293,6 +293,15 @@ impl Client {
         // A new founder holds a conditional write for a minute.
         let deadline = self.limits.cluster * if request.if_version.is_some() { 2 } else { 1 };
         self.send_json(Method::PUT, &format!("/v1/registers/{}", percent_encode(name)), request, deadline).await
+    }
+
+    /// Sets or deletes several registers in one write to the disk.
+    ///
+    /// # Errors
+    /// As [`Client::set_register`]. A daemon before 0.8.0 does not have the route, and answers `not-found`.
+    pub async fn set_registers(&self, request: &RegistersRequest) -> Result<RegistersResponse, ClientError> {
+        // A new founder holds a conditional write for a minute.
+        self.post("/v1/registers", request, self.limits.cluster * 2).await
     }
 
     /// Tests the network between this node and others, in both directions. `timeout` applies to each node. Hosts that

@@ -89,6 +89,9 @@ fn registers_of_a_lone_founder_lose_against_those_of_an_older_cluster() {
         founder.ctl(&["register", "set", name, value]).ok();
         assert_eq!(register(&founder, name), value);
     }
+    let together = r#"{"registers":[{"name":"release","value":"v3"},{"name":"other","value":"1"}]}"#;
+    assert_eq!(founder.post("/v1/registers", together).status, 200);
+    assert_eq!(register(&founder, "release"), "v3");
 
     zone.set_seeds_with_silent(&[&manager], 2);
     wait_for("the merge", || {
