@@ -5,7 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use gossipd::api::{CallRequest, EndpointsRequest, LeaseRequest, ProgramReport, RegisterRequest, SelfInfo};
+use gossipd::api::{
+    CallRequest, EndpointsRequest, LeaseRequest, ProgramReport, RegisterRequest, RegistersRequest, SelfInfo,
+};
 use gossipd::client::{Client, ClientError};
 use gossipd::record::NodeId;
 use gossipd_core::reserved::{AgentRequest, WORKER};
@@ -53,6 +55,9 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
 
     /// Returns the version of the register.
     fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64>;
+
+    /// Writes all registers or none. Returns false if gossipd is of 0.7.0, which takes one register at a time.
+    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, bool>;
 
     /// Waits until no other program of this machine writes documents: two would fill the same pieces. The lock ends with the value.
     fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>>;
@@ -114,6 +119,15 @@ impl Daemon for Client {
 
     fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64> {
         Box::pin(async move { self.set_register(name, &request).await.map(|written| written.register.version) })
+    }
+
+    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, bool> {
+        Box::pin(async move {
+            match self.set_registers(&request).await {
+                Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(false),
+                written => written.map(|_| true),
+            }
+        })
     }
 
     fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>> {

@@ -5,7 +5,7 @@
 //! services/web              the head: id, version, and where the text is
 //! services/web/WRITER/a/0   a piece of the text, up to 512 bytes
 //! ```
-//! A writer fills the pieces that neither the present text nor the previous one of its own uses, then replaces the head. Readers keep
+//! A writer fills the pieces that neither the present text nor the previous one of its own uses, and replaces the head. Readers keep
 //! the text that they have until all pieces of the new one have arrived; a checksum tells. If two managers write at the same time,
 //! the later head stays, with its whole text.
 //!
@@ -24,9 +24,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
-use gossipd::api::SpecEntry;
 use gossipd::api::watch::Values;
-use gossipd::client::Update;
+use gossipd::api::{RegisterChange, RegisterRequest, SpecEntry};
+use gossipd::client::{ClientError, Update};
 use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -75,7 +75,8 @@ struct Head {
     /// See [`Document::failed_version`].
     #[serde(default, rename = "failed", skip_serializing_if = "Option::is_none")]
     failed_version: Option<u64>,
-    /// The earliest version among the registers with the pieces of the text. gossipd 0.3.0 does not write it.
+    /// The earliest version among the registers with the pieces of the text, if they were written before the head.
+    /// gossipd 0.3.0 does not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
     /// See [`Document::is_separated`].
@@ -98,17 +99,60 @@ impl Head {
     }
 }
 
-/// A head whose pieces are written.
-pub(crate) struct NewHead {
+/// The registers of a document that is not written yet.
+pub(crate) struct Draft {
+    name: String,
+    /// The full name of the head's register.
     register: String,
-    value: String,
+    head: Head,
+    /// The version of the head that it replaces; 0: there is none.
     replaces: u64,
+    pieces: Vec<(String, Option<String>)>,
 }
 
-impl NewHead {
-    /// The second half of [`Documents::write`].
-    pub(crate) async fn commit(self, writer: &Writer<'_>) -> Result<()> {
-        writer.commit(&self.register, Some(self.value), Some(self.replaces)).await
+impl Draft {
+    /// Writes the document, together with a further register that it needs.
+    ///
+    /// # Errors
+    /// The document was changed meanwhile; the further register has another version; this node is no manager.
+    pub(crate) async fn write(&self, writer: &Writer<'_>, further: Option<RegisterChange>) -> Result<()> {
+        let piece = |(name, value)| RegisterChange { name, value, ..RegisterChange::default() };
+        let head = RegisterChange {
+            if_version: Some(self.replaces),
+            ..piece((self.register.clone(), Some(self.head.clone().value()?)))
+        };
+        let registers = further.iter().cloned().chain(self.pieces.iter().cloned().map(piece)).chain([head]);
+        match writer.commit_together(registers.collect()).await {
+            Ok(true) => Ok(()),
+            Ok(false) => self.write_in_turn(writer, further).await,
+            Err(error) => {
+                if matches!(&error, ClientError::Problem(problem) if problem.status == 409) {
+                    self.check_head(writer).await?;
+                }
+                Err(error.into())
+            }
+        }
+    }
+
+    /// The same through a daemon of 0.7.0. No reader uses the pieces until the head follows.
+    async fn write_in_turn(&self, writer: &Writer<'_>, further: Option<RegisterChange>) -> Result<()> {
+        // The pieces are free only if the head is still the known one.
+        self.check_head(writer).await?;
+        if let Some(RegisterChange { name, value, if_version, reason }) = further {
+            writer.daemon.write_register(&name, RegisterRequest { value, if_version, reason, wait: None }).await?;
+        }
+        let head = Head { begun: writer.set_all(self.pieces.clone()).await?, ..self.head.clone() };
+        writer.commit(&self.register, Some(head.value()?), Some(self.replaces)).await
+    }
+
+    async fn check_head(&self, writer: &Writer<'_>) -> Result<()> {
+        let (name, present) = (&self.name, writer.daemon.register_version(&self.register).await?);
+        // Programs try again by these words of Docker's.
+        ensure!(
+            present == self.replaces,
+            "rpc error: code = Unknown desc = update out of sequence: {name} was changed meanwhile"
+        );
+        Ok(())
     }
 }
 
@@ -430,32 +474,25 @@ impl<T: Spec> Documents<T> {
         content: (&Value, u64),
         change: Change,
     ) -> Result<()> {
-        self.fill(writer, (name, id), content, change).await?.commit(writer).await
+        self.draft(writer, (name, id), content, change)?.write(writer, None).await
     }
 
-    /// The first half of [`Documents::write`]: writes the pieces, which no reader uses yet.
+    /// The registers that [`Documents::write`] writes.
     ///
     /// # Errors
-    /// As [`Documents::write`].
-    pub(crate) async fn fill(
+    /// The content is too long.
+    pub(crate) fn draft(
         &self,
         writer: &Writer<'_>,
         (name, id): (&str, &str),
         (content, index): (&Value, u64),
         change: Change,
-    ) -> Result<NewHead> {
+    ) -> Result<Draft> {
         let Change { now_ms, replaces_tasks, is_retry, previous, is_rollback, is_separated, rules, cut } = change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
-        // The pieces are free only if the head is still the known one.
         let known = self.head(name);
         let index = known.as_ref().filter(|_| index == 0 && self.is_lost(name)).map_or(index, |(_, lost)| lost.version);
-        let present = writer.daemon.register_version(&format!("{}{name}", self.prefix)).await?;
-        // Programs try again by these words of Docker's.
-        ensure!(
-            present == index,
-            "rpc error: code = Unknown desc = update out of sequence: {name} was changed meanwhile"
-        );
         let before = known.map(|(head, _)| head).filter(|_| !self.is_lost(name));
         let own = writer_name(writer.me);
         let used = before
@@ -467,9 +504,8 @@ impl<T: Spec> Documents<T> {
         let free =
             ["a", "b", "c"].map(|place| format!("{name}/{own}/{place}")).into_iter().find(|at| !used.contains(&at));
         let Some(at) = free else { bail!("no place for the text of {name}") };
-        let pieces = split(&text);
-        let register = |(n, piece): (usize, &&str)| (format!("{}{at}/{n}", self.prefix), Some((*piece).to_owned()));
-        let begun = writer.set_all(pieces.iter().enumerate().map(register).collect()).await?;
+        let register = |(n, piece): (usize, &str)| (format!("{}{at}/{n}", self.prefix), Some(piece.to_owned()));
+        let pieces: Vec<_> = split(&text).into_iter().enumerate().map(register).collect();
         // Tasks that run on keep the rules by which they were started.
         let rules = match &before {
             Some(head) if !replaces_tasks => head.text.rules,
@@ -493,9 +529,9 @@ impl<T: Spec> Documents<T> {
             failed_version: before.as_ref().filter(|_| previous == Previous::Failed).map(|head| head.version),
             previous: before.and_then(|head| if previous == Previous::Kept { head.previous } else { Some(head.text) }),
             is_rollback,
-            begun,
+            begun: None,
         };
-        Ok(NewHead { register: format!("{}{name}", self.prefix), value: head.value()?, replaces: index })
+        Ok(Draft { name: name.to_owned(), register: format!("{}{name}", self.prefix), head, replaces: index, pieces })
     }
 
     /// Deletes a document.

@@ -13,7 +13,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use gossipd::api::RegisterRequest;
+use gossipd::api::{RegisterChange, RegisterRequest};
 use gossipd::client::{ClientError, Update};
 use gossipd_core::reserved::VIRTUAL_ADDRESSES;
 
@@ -72,6 +72,11 @@ impl VirtualAddresses {
         self.addresses.get(service)?.first().copied()
     }
 
+    /// The id of the service that has an address.
+    pub(crate) fn service_at(&self, address: Ipv4Addr) -> Option<&str> {
+        self.services.get(&address).map(String::as_str)
+    }
+
     /// The values of the registers that users or agents of gossipd 0.3.0 have written.
     pub(crate) fn unmarked(&self) -> impl Iterator<Item = &str> {
         self.unmarked.iter().filter_map(|address| self.services.get(address)).map(String::as_str)
@@ -97,6 +102,12 @@ impl VirtualAddresses {
     }
 }
 
+/// The write that gives an address to a service, unless another service has the address.
+pub(crate) fn claim(address: Ipv4Addr, service: &str) -> RegisterChange {
+    let (value, reason) = (Some(service.to_owned()), Some(REASON.to_owned()));
+    RegisterChange { name: format!("{VIRTUAL_ADDRESSES}{address}"), value, reason, if_version: Some(0) }
+}
+
 /// Gives a service the first of some addresses that no other manager has given away meanwhile.
 ///
 /// # Errors
@@ -104,9 +115,8 @@ impl VirtualAddresses {
 pub(crate) async fn assign(daemon: &dyn Daemon, service: &str, free: Vec<Ipv4Addr>) -> Result<(), ClientError> {
     let mut done = Ok(());
     for address in free {
-        let (value, reason) = (Some(service.to_owned()), Some(REASON.to_owned()));
-        let request = RegisterRequest { value, reason, if_version: Some(0), ..RegisterRequest::default() };
-        done = daemon.write_register(&format!("{VIRTUAL_ADDRESSES}{address}"), request).await.map(drop);
+        let RegisterChange { name, value, if_version, reason } = claim(address, service);
+        done = daemon.write_register(&name, RegisterRequest { value, if_version, reason, wait: None }).await.map(drop);
         if !matches!(&done, Err(ClientError::Problem(problem)) if problem.status == 409) {
             break;
         }

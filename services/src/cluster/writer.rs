@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use futures_util::future::join_all;
-use gossipd::api::RegisterRequest;
+use gossipd::api::{RegisterChange, RegisterRequest, RegistersRequest};
+use gossipd::client::ClientError;
 use gossipd::record::{NodeId, Role, Status};
 
 use super::Tables;
@@ -55,6 +56,11 @@ impl<'a> Writer<'a> {
             }
         }
         Ok(versions.into_iter().min())
+    }
+
+    /// Writes all registers or none, with the same version. Waits for the other nodes. Returns false if gossipd cannot do that.
+    pub(super) async fn commit_together(&self, registers: Vec<RegisterChange>) -> Result<bool, ClientError> {
+        self.daemon.write_registers(RegistersRequest { registers, wait: Some(WAIT.to_owned()) }).await
     }
 
     /// Writes or deletes a head. Waits for the other nodes.

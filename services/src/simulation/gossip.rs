@@ -12,7 +12,7 @@ use std::time::Duration;
 use gossipd::api::watch::{Cause, Change, Values};
 use gossipd::api::{
     BOOT_LABEL, Degraded, Endpoint, EndpointSpec, EndpointsRequest, LeaseRequest, Member, ProblemKind, ProgramReport,
-    RegisterRequest, SelfInfo, SpecEntry,
+    RegisterChange, RegisterRequest, RegistersRequest, SelfInfo, SpecEntry,
 };
 use gossipd::client::{ClientError, ResyncReason, Standing, Update};
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
@@ -291,20 +291,33 @@ impl Gossipd {
     /// Returns the version of the register.
     pub(super) fn write_register(&mut self, name: &str, request: RegisterRequest) -> Result<u64, ClientError> {
         let RegisterRequest { value, if_version, reason, .. } = request;
+        self.write_registers(vec![RegisterChange { name: name.to_owned(), value, if_version, reason }])
+    }
+
+    /// Returns the version of all the registers.
+    fn write_registers(&mut self, changes: Vec<RegisterChange>) -> Result<u64, ClientError> {
         self.check_disk()?;
-        assert_eq!(self.members[self.me].role, Some(Role::Manager), "{name}");
+        assert_eq!(self.members[self.me].role, Some(Role::Manager), "{changes:?}");
         if let Some(left) = self.failing_writes.checked_sub(1) {
             self.failing_writes = left;
             return Err(ProblemKind::Busy.problem("the disk is slow").into());
         }
-        if if_version.is_some_and(|wanted| wanted != self.register_version(name)) {
+        if changes
+            .iter()
+            .any(|change| change.if_version.is_some_and(|wanted| wanted != self.register_version(&change.name)))
+        {
             return Err(ProblemKind::Conflict.problem("another version").into());
         }
         // Later than all that this daemon knows.
         let latest = self.known.registers.values().map(|entry| entry.version / 8).max().unwrap_or(0);
         let (version, by) = ((now_unix_ms() << 8).max(latest + 1) * 8 + self.me as u64, node_id(self.me));
-        let (field, key, at) = ("register".to_owned(), Some(name.to_owned()), String::new());
-        self.set_register(name, &SpecEntry { node: None, field, key, value, by, at, version, reason, deadline: None });
+        for RegisterChange { name, value, reason, .. } in changes {
+            let (field, key, at) = ("register".to_owned(), Some(name.clone()), String::new());
+            self.set_register(
+                &name,
+                &SpecEntry { node: None, field, key, value, by, at, version, reason, deadline: None },
+            );
+        }
         Ok(version)
     }
 
@@ -525,6 +538,22 @@ impl Daemon for Socket {
             })
             .await;
             Ok(version)
+        })
+    }
+
+    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, bool> {
+        Box::pin(async move {
+            // This machine writes as through a daemon of 0.7.0, so that the stories have both ways to write.
+            if self.machine == 1 {
+                return Ok(false);
+            }
+            let limit = Duration::from_secs(if request.wait.is_some() { 5 } else { 0 });
+            let version = self.ask(|daemon| daemon.write_registers(request.registers.clone())).await?;
+            let has = |other: &Gossipd, name| {
+                other.known.registers.get(name).is_some_and(|register| register.version >= version)
+            };
+            self.confirm(limit, |other| request.registers.iter().all(|change| has(other, &change.name))).await;
+            Ok(true)
         })
     }
 

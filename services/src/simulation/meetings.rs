@@ -442,6 +442,33 @@ fn service_is_refused_while_the_pool_of_addresses_is_full_and_created_with_a_lar
 }
 
 #[test]
+fn service_gets_the_next_address_if_its_first_choice_is_taken_during_its_creation() {
+    // Machine 1 writes as through a daemon of 0.7.0.
+    for (machine, taken, after_ms) in (0..32).map(|n| (n % 2, n / 2 % 2, n as u64 / 4)) {
+        holds(async |world, _, _| {
+            let mut operator = world.operator(machine).unwrap();
+            operator.api.writes.vip_pool = "10.211.0.0/23".parse().unwrap();
+            let addresses = Vec::from_iter(operator.api.writes.vip_pool.addresses(0));
+            let take = |address| {
+                let request = RegisterRequest {
+                    value: Some("of a user".to_owned()),
+                    if_version: Some(0),
+                    ..RegisterRequest::default()
+                };
+                world.lock().machines[machine].gossipd.write_register(&format!("vips/{address}"), request).is_ok()
+            };
+            assert!(addresses[2..].iter().all(take));
+            let (web, meanwhile) = (spec("web", 1, 0), async {
+                sleep(Duration::from_millis(after_ms)).await;
+                take(&addresses[taken])
+            });
+            assert_eq!(tokio::join!(operator.deploy(&web), meanwhile).0, Ok(()));
+            assert_eq!(world.lock().tables(machine).services_without_address().count(), 0);
+        });
+    }
+}
+
+#[test]
 fn job_whose_task_ends_with_its_machine_does_that_work_again() {
     holds(async |world, first, _| {
         first.deploy(&spec("job", 1, 0)).await.unwrap();

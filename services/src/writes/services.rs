@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use futures_util::future::join;
+use gossipd::client::ClientError;
 use serde_json::Value;
 
 use super::attempts::Attempt;
@@ -64,21 +64,34 @@ impl Writes {
         let writer = self.writer().await?;
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
-        let free = self.free_addresses(&id, &spec)?;
+        let mut free = self.free_addresses(&id, &spec)?.into_iter().peekable();
+        let draft = self.tables.snapshot().services.draft(&writer, (&spec.name, &id), (&content, 0), self.change())?;
         if let Some(login) = login {
             self.write_login(&writer, &id, login).await?;
         }
-        // gossipd stores the address and the pieces together. Only the head has to come after both.
-        let documents = self.tables.snapshot().services.only(&spec.name);
-        let filled = documents.fill(&writer, (&spec.name, &id), (&content, 0), self.change());
-        let (assigned, head) = join(virtual_addresses::assign(writer.daemon, &id, free), filled).await;
-        if let Err(refusal) = assigned {
+        loop {
+            let address = free.next();
+            let written = draft.write(&writer, address.map(|address| virtual_addresses::claim(address, &id))).await;
             self.manager().await?;
-            self.remove_login(&writer, &id).await?;
-            return Err(refusal.into());
+            let Err(error) = written else { break };
+            let (exists, is_taken) = {
+                let tables = self.tables.snapshot();
+                let owner = address.and_then(|address| tables.virtual_addresses.service_at(address));
+                (tables.services.with_id(&id).is_some(), owner.is_some_and(|owner| owner != id))
+            };
+            match (exists, is_taken) {
+                // Another manager has chosen the same address a moment later. A repair gives this service another address.
+                (true, true) => break,
+                (false, true) if free.peek().is_some() => {}
+                _ => {
+                    // After any other error, gossipd may still carry out the write.
+                    if !exists && matches!(error.downcast_ref(), Some(ClientError::Problem(_))) {
+                        self.remove_login(&writer, &id).await?;
+                    }
+                    return Err(error.into());
+                }
+            }
         }
-        head?.commit(&writer).await?;
-        self.manager().await?;
         Ok(Created { id, warnings })
     }
 
