@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use super::Members;
 use super::known_members::is_known_only;
+use super::meta_exchange::ask_for_metas;
 use crate::node::cause::Cause;
 use crate::node::config::Config;
 use crate::node::context::{Context, Phase, RpcPurpose};
-use crate::node::counters::PacketKind;
 use crate::node::events::Event;
 use crate::node::members::member::Identity;
 use crate::node::parts::Parts;
@@ -106,9 +106,7 @@ impl Members {
         if !down.is_empty()
             && let Some(to) = suspects::choose(core, &self.list, 1).first().copied()
         {
-            let mut writer = core.writer();
-            writer.meta_wanted(down.iter().map(|member| member.id));
-            core.send(to, PacketKind::Metadata, writer);
+            ask_for_metas(core, to, down.iter().map(|member| member.id));
         }
     }
 

@@ -8,6 +8,7 @@ use rand::RngExt as _;
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::counters::PacketKind;
 use crate::node::members::broadcast_queue::BroadcastQueue;
+use crate::node::members::member::Identity;
 use crate::node::members::member_list::MemberList;
 use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
@@ -170,9 +171,7 @@ impl MetaExchange {
                 self.missing.remove(&id);
             }
             if let Some(to) = members.identity(teller) {
-                let mut writer = core.writer();
-                writer.meta_wanted(std::iter::once(id));
-                core.send(to, PacketKind::Metadata, writer);
+                ask_for_metas(core, to, std::iter::once(id));
             }
         }
         self.schedule_request(core, now);
@@ -202,4 +201,11 @@ impl MetaExchange {
             core.rpc(to, Some(from), RpcPurpose::FetchMeta, &Request::FetchMeta { owners }, FETCH_TIMEOUT);
         }
     }
+}
+
+/// Asks a member for the metadata of these nodes.
+pub(super) fn ask_for_metas(core: &mut Context, to: Identity, ids: impl Iterator<Item = NodeId>) {
+    let mut writer = core.writer();
+    writer.meta_wanted(ids);
+    core.send(to, PacketKind::Metadata, writer);
 }
