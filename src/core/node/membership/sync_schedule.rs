@@ -11,7 +11,7 @@ use crate::node::config::Config;
 use crate::node::context::Context;
 use crate::node::members::member_list::MemberList;
 use crate::node::sync_backoff::{SYNC_INTERVAL_MIN, SyncBackoff};
-use crate::node::time::{Instant, Now, times};
+use crate::node::time::{Instant, Now, micros, times};
 use crate::node::timer_table::Alarm;
 use crate::record::Status;
 
@@ -56,7 +56,7 @@ pub(super) struct SyncSchedule {
     /// Tries to reach a lost member since the last one went down.
     search_tries: u32,
     /// Questions for missed leaves that are still to be asked.
-    leave_questions: u128,
+    leave_questions: u64,
     /// Time to the next full-state sync; short while syncs find differences.
     sync_interval: Duration,
     /// Until then, a sync that finds a difference is followed by another one soon.
@@ -166,7 +166,7 @@ impl SyncSchedule {
     /// A member has gone down or come back. So lost members may be reached soon, and this node may have been cut off during a leave.
     pub(super) fn search_soon(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         self.search_tries = 0;
-        self.leave_questions = (LEAVE_QUESTIONS_FOR.as_millis() / search_interval(members).as_millis()).max(1);
+        self.leave_questions = (micros(LEAVE_QUESTIONS_FOR) / micros(search_interval(members))).max(1);
         let interval = core.jittered(search_interval(members));
         core.timers.set_by(now.mono + interval, Alarm::Rejoin);
     }
