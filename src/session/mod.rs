@@ -4,7 +4,7 @@
 //! * [`History`] stores the latest changes, once for all readers;
 //! * [`Session`] is the state of one reader. It sends the snapshot or the missed changes, then `synced`, then each new
 //!   change once, and at the end `lagged` or `closed`. [`gossipd_client::api::watch`] defines the order;
-//! * [`snapshot()`] lists all objects that match a [`Filter`].
+//! * [`snapshot()`] lists all objects that match a [`Filter`]. [`marked_snapshot`] also tells which networks of this node have all their tables.
 //!
 //! Sessions are pulled: [`Session::fill`] sends only as much as the reader can take. So a slow reader costs the memory
 //! of its snapshot, which readers can share, and delays no one else. The daemon pulls for HTTP connections (`agent::http::watch`), the
