@@ -121,15 +121,17 @@ impl World {
     }
 
     /// Whether a new entry is later than all entries of its signer that the node on `host` can know of. After a restart, it does not know
-    /// the entries that others have replaced.
+    /// the entries that others have replaced. It then follows an entry that it made as a worker only to replace that entry, as the clock
+    /// of a worker must not move the times of managers.
     fn follows_own_entries(&self, host: HostId, new: &SpecEntry) -> bool {
         let host = self.host(host);
         let is_stored = |old: &SpecEntry| {
             let stored = host.stored_spec(slot_hash(&old.slot())).and_then(|signed| signed.entry().ok());
             stored.is_some_and(|stored| stored.timestamp == old.timestamp)
         };
+        let is_followed = |role, old: &SpecEntry| (role == Role::Manager || old.key() == new.key()) && is_stored(old);
         let mut later = self.oracle.specs.signed_from(new.timestamp);
-        later.all(|(at_us, old)| at_us < host.started_us() && !is_stored(old))
+        later.all(|(at_us, role, old)| at_us < host.started_us() && !is_followed(role, old))
     }
 
     /// The node on `host` tells its operator the end of a change.

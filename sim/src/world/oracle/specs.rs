@@ -203,10 +203,11 @@ impl SpecOracle {
         self.expected_hash = None;
     }
 
-    /// The entries of the same signer with this timestamp or a later timestamp, and when they were made.
-    pub(in crate::world) fn signed_from(&self, from: Timestamp) -> impl Iterator<Item = (u64, &SpecEntry)> {
+    /// The entries of the same signer with this timestamp or a later timestamp, with the time and the role that each was made with.
+    pub(in crate::world) fn signed_from(&self, from: Timestamp) -> impl Iterator<Item = (u64, Role, &SpecEntry)> {
         let later = self.by_timestamp.range(from..).filter(move |(stamp, _)| stamp.signer == from.signer);
-        later.filter_map(|(_, number)| self.all.get(*number)).map(|accepted| (accepted.at_us, &*accepted.spec))
+        let later = later.filter_map(|(_, number)| self.all.get(*number));
+        later.map(|accepted| (accepted.at_us, accepted.certified.role, &*accepted.spec))
     }
 
     /// How many entries a node has made since that time.
