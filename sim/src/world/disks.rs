@@ -1,7 +1,7 @@
 //! Disks: they take a write at once or after their latency, or refuse it because they are full, or let it wait because they are stalled. What waits is lost with
 //! the process. The driver of the node decides what follows from that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gossipd::driver::{Batch, InSlot};
@@ -20,6 +20,8 @@ pub(super) struct Disks {
     /// With the id of the fault.
     troubles: BTreeMap<HostId, (u64, DiskTrouble)>,
     waiting: BTreeMap<HostId, Vec<DiskWrite>>,
+    /// The hosts whose last batch is under way, or has failed.
+    behind: BTreeSet<HostId>,
     /// The time of each write. The data is safe after half of that time.
     latency_us: u64,
 }
@@ -33,9 +35,15 @@ impl Disks {
         self.troubles.contains_key(&host)
     }
 
+    /// Whether the disk has yet to take a batch that its node has given it.
+    pub(super) fn is_behind(&self, host: HostId) -> bool {
+        self.behind.contains(&host)
+    }
+
     /// The process on `host` has ended.
     pub(super) fn forget_waiting(&mut self, host: HostId) {
         self.waiting.remove(&host);
+        self.behind.remove(&host);
     }
 }
 
@@ -78,6 +86,9 @@ impl World {
     /// Passes a write to the disk of `host`, and its result to the driver.
     pub(super) fn write_to_disk(&mut self, host: HostId, write: DiskWrite) {
         self.note_moment(host, Moment::Storing);
+        if matches!(write, DiskWrite::Batch(_)) {
+            self.disks.behind.insert(host);
+        }
         let process = self.host(host).process();
         match self.disks.latency_us / 2 {
             0 => self.reach_disk(host, process, write),
@@ -120,6 +131,9 @@ impl World {
     }
 
     pub(super) fn confirm_write(&mut self, host: HostId, confirmation: Confirmation) {
+        if matches!(confirmation, Confirmation::Batch(Ok(()))) {
+            self.disks.behind.remove(&host);
+        }
         let now = self.host(host).now(self.now_us());
         let Some(driver) = self.host_mut(host).driver_mut() else { return };
         match confirmation {

@@ -120,7 +120,7 @@ impl World {
         self.log(host, || if is_host_down { "loses power" } else { "stops" }.to_owned());
         self.judge_stop(host);
         let identity = self.host(host).identity();
-        let unstored: Vec<_> = self.unstored_specs(host).map(|entry| entry.timestamp).collect();
+        let unstored = self.specs_on_their_way_to_disk(host);
         self.oracle.specs.stop(host, &unstored);
         self.stop_tables(host);
         self.oracle.stop_view(host);

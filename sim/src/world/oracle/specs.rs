@@ -241,7 +241,7 @@ impl SpecOracle {
         }
     }
 
-    /// The node on `host` has stopped, and does not have to receive anything. `unstored`: its entries that the disk lacks.
+    /// The node on `host` has stopped, and does not have to receive anything. `unstored`: its entries that were on their way to the disk.
     pub(in crate::world) fn stop(&mut self, host: HostId, unstored: &[Timestamp]) {
         self.all.iter_mut().for_each(|accepted| {
             accepted.waiting.remove(&host);

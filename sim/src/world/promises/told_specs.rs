@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gossipd::node::{SpecChange, SpecChangeError, micros};
-use gossipd::record::spec::{CaPhase, SpecEntry, SpecField, SpecKey, SpecValue, Subject};
+use gossipd::record::spec::{CaPhase, SpecEntry, SpecField, SpecKey, SpecValue, Subject, Timestamp};
 use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
@@ -11,6 +11,7 @@ use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
 use crate::checks::{Rule, entry_words, maybe_entry};
 use crate::world::World;
 use crate::world::host::HostId;
+use crate::world::oracle::observed_members::ObservedSpec;
 use crate::world::rare_states::Rare;
 
 impl World {
@@ -130,14 +131,24 @@ impl World {
     }
 
     /// The entries that are in force on `host`, and that its disk lacks.
-    pub(in crate::world) fn unstored_specs(&self, host: HostId) -> impl Iterator<Item = &Arc<SpecEntry>> {
-        let shown = self.oracle.view(host).specs().map(|(_, shown)| &shown.spec);
-        shown.filter(move |entry| !self.has_on_disk(host, entry))
+    fn unstored_specs(&self, host: HostId) -> impl Iterator<Item = &ObservedSpec> {
+        let shown = self.oracle.view(host).specs().map(|(_, shown)| shown);
+        shown.filter(move |shown| !self.has_on_disk(host, &shown.spec))
+    }
+
+    /// The entries that `host` may lose when its process ends now. It has had the time to store all others.
+    pub(in crate::world) fn specs_on_their_way_to_disk(&self, host: HostId) -> Vec<Timestamp> {
+        /// A node lets an entry wait some milliseconds for further changes, which share its write.
+        const LINGER_US: u64 = 1_000_000;
+        let is_held_up = self.disks.is_behind(host) || self.host(host).is_paused();
+        let excused =
+            self.unstored_specs(host).filter(|shown| is_held_up || self.now_us() < shown.since_us + LINGER_US);
+        excused.map(|shown| shown.spec.timestamp).collect()
     }
 
     /// The disk of a node at rest has the entries that are in force.
     pub(super) fn judge_stored_specs(&mut self, host: HostId) {
-        let lost = self.unstored_specs(host).next().cloned();
+        let lost = self.unstored_specs(host).next().map(|shown| Arc::clone(&shown.spec));
         self.promise(Rule::Rest, lost.is_none(), |_| {
             format!("the disk of {host} lacks {}", maybe_entry(lost.as_deref()))
         });
