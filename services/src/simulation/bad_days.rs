@@ -259,6 +259,7 @@ fn use_after_the_loss_of_a_machine_decides_for_all_slots_and_takes_the_volumes_o
     for rest in ["volume --slot volume.1", "volume uploads"] {
         with_database(&[Setting::BackupJob], async |world, first| {
             world.lock().write_by_hand(1, "uploads", []);
+            wait(1).await;
             assert_eq!(world.start(&first, &service("app", 1, &["uploads"])).await, 1);
             world.begin(1, Fault::PowerCut);
             [VOLUME, "uploads"].iter().for_each(|volume| world.lock().copy(volume, 1, 2));
@@ -280,6 +281,7 @@ fn advice_for_a_database_that_reads_the_volume_of_another_node_takes_no_home_awa
     for is_moved in [false, true] {
         with_database(&[], async |world, first| {
             world.lock().write_by_hand(2, "certs", []);
+            wait(1).await;
             assert_eq!(world.start(&first, &service("certbot", 1, &["certs"])).await, 2);
             let reading = service(VOLUME, 1, &[VOLUME, "certs:ro"]);
             world.start(&first, &reading).await;
