@@ -94,8 +94,11 @@ structs! {
     api::LeaseRequest { network, endpoints, grace }
     api::Problem { kind, status, title, detail, candidates }
     api::SpecEntry { node, field, key, value, by, at, version, reason, deadline }
+    api::RegisterChange { name, value, if_version, reason }
     api::RegisterRequest { value, if_version, reason, wait }
     api::RegisterResponse { register, unconfirmed }
+    api::RegistersRequest { registers, wait }
+    api::RegistersResponse { registers, unconfirmed }
     api::LeaderRequest { term }
     api::Specs { revision, specs }
     api::UpdateRequest { availability, role, labels_add, labels_rm, reason, deadline, wait }
