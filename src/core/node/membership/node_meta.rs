@@ -270,7 +270,11 @@ impl Members {
             return;
         }
         for old in self.list.in_maintenance_at(new.identity.addr) {
-            if new.identity.took_over_from(&old) {
+            // Old news of a node that had the address before ends no window. Generations alone do not tell, as they may be ahead of the clock.
+            let signed_at_s = |id| self.list.signed_meta(id).map(|meta| meta.head.signed_at_s);
+            let is_later =
+                new.identity.generation > old.generation || signed_at_s(new.identity.id) >= signed_at_s(old.id);
+            if is_later && new.identity.took_over_from(&old) {
                 self.list.set_maintenance(old.id, Instant::ZERO);
                 parts.detector.start(parts.core, &self.list, now, old.id, Trigger::Doubt);
             }
