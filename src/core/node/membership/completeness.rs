@@ -10,7 +10,8 @@
 //! If it has no table of a member, the member may have no endpoints, or the table may be missing. Only a sync with that member tells, so this node starts one.
 //!
 //! A node that remembers no member cannot miss any. It relies on other nodes, unless these wait themselves. A node that is new, too, is no
-//! source for the tables of members that have started before this node.
+//! source for the tables of members that have started before this node. So new nodes can be complete among themselves while all other members
+//! restart. For that reason, a new node does not vouch to a node that remembers members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -130,6 +131,7 @@ impl Members {
         match readiness {
             Readiness::Waiting => false,
             Readiness::New => self.known.is_empty(),
+            Readiness::Complete if meta.is_some_and(|meta| self.is_newcomer(peer, meta.started_generation)) => false,
             Readiness::Complete if meta.is_some_and(|meta| !Programs::of(meta).lack(Feature::Readiness)) => true,
             // Its version does not tell. It is believed if it had something of each member.
             Readiness::Complete => self.awaited(parts).all(|id| {
@@ -138,6 +140,12 @@ impl Members {
                 self.is_heard_of(id) && (has_attachments || !is_up)
             }),
         }
+    }
+
+    /// Whether this node remembers members, and `peer` is none of them and has started at about the same time as this node.
+    fn is_newcomer(&self, peer: NodeId, started: u64) -> bool {
+        let is_young = started.saturating_add(DEADLINE.as_secs()) > self.meta.started_generation;
+        is_young && !self.known.is_empty() && self.known.iter().all(|member| member.id() != peer)
     }
 
     fn has_tables_of(&self, store: &EndpointStore, member: &MemberRef<'_>) -> bool {
