@@ -579,7 +579,9 @@ impl Node {
             }
             RpcPurpose::FetchSpecs(peer) => self.specs_fetched(now, peer, None),
             RpcPurpose::FetchDeltas(peer) => self.endpoints.fetch_ended(&mut self.core, now, peer),
-            RpcPurpose::CompareEndpoints(_) | RpcPurpose::FirstTables { .. } => self.endpoints.comparison_failed(now),
+            RpcPurpose::CompareEndpoints(_) | RpcPurpose::FirstTables { .. } => {
+                self.endpoints.comparison_failed(&mut self.core, now);
+            }
             _ => {}
         }
     }
@@ -797,6 +799,7 @@ impl Node {
                 _ = parts.endpoints.compare_network(parts.core, members.list(), network);
             }
             Alarm::Arrivals => parts.endpoints.follow_arrivals(parts.core, members.list(), now),
+            Alarm::JoinWithoutTables => parts.endpoints.join_without_tables(parts.core),
             Alarm::Return(id) => parts.endpoints.hold_ended(parts.core, members.list(), now, id),
             Alarm::RepairDisk => parts.endpoints.repair_disk(parts.core),
             Alarm::DigestDifference => parts.endpoints.difference_timer(parts.core, members.list(), now),

@@ -86,6 +86,8 @@ pub(super) enum Alarm {
     CompareNetwork(NetworkId),
     /// Ask a further member for the tables of an awaited network.
     Arrivals,
+    /// A joining node has waited long enough for the tables of a network whose members it cannot ask.
+    JoinWithoutTables,
     /// A difference of endpoint digests may have lasted too long.
     DigestDifference,
     /// Listeners have to learn that this member is back, with or without its new tables.

@@ -8,7 +8,8 @@
 //! So the traffic grows with the differences (and with the square root of the number of owners), and two round trips
 //! are enough.
 //!
-//! A joining node compares with one member of each of its networks before it reports that it has joined. A node that
+//! A joining node compares with one member of each of its networks before it reports that it has joined. If that fails, it joins after
+//! [`JOIN_PATIENCE`]: the only other member of a network may answer pings, and refuse connections. A node that
 //! attaches to a network compares at once, and again after [`ATTACHED_AGAIN`], because deltas on their way were not
 //! sent to it yet.
 
@@ -31,6 +32,8 @@ use crate::wire::rpc::{Digest, Request};
 
 /// Time-out of one RPC.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Time from the first failed comparison of a joining node until it joins without the tables of that network.
+const JOIN_PATIENCE: Duration = Duration::from_secs(10);
 /// Time from the attachment to a network to the second comparison. All members know of it by then.
 const ATTACHED_AGAIN: Duration = Duration::from_millis(300);
 /// How long digests may differ before tables are compared. Deltas arrive sooner.
@@ -60,6 +63,8 @@ pub(super) struct AntiEntropy {
     uncompared: BTreeSet<NetworkId>,
     /// The node whose members and spec entries this joining node has. Other members may give it the tables of networks.
     joining_with: Option<Peer>,
+    /// Such a node whose tables this node has, too.
+    synced_with: Option<Peer>,
     /// While the lists of this node are incomplete: the responders of syncs whose tables are still to come, with what they have said.
     responders: BTreeMap<NodeId, Readiness>,
 }
@@ -196,6 +201,18 @@ impl AntiEntropy {
         }
     }
 
+    /// A comparison has got no answer.
+    pub(super) fn failed(&self, core: &mut Context, now: Now) {
+        if !core.phase.is_joined() && self.synced_with.is_some() {
+            core.timers.set_by(now.mono + JOIN_PATIENCE, Alarm::JoinWithoutTables);
+        }
+    }
+
+    /// A node from which this joining node has all that both nodes hold.
+    pub(super) const fn synced_with(&self) -> Option<Peer> {
+        self.synced_with
+    }
+
     /// This node could not take all tables that `peer` has sent, so the comparison does not complete its lists.
     pub(super) fn has_lacked_tables(&mut self, peer: NodeId) {
         self.responders.remove(&peer);
@@ -234,6 +251,7 @@ impl AntiEntropy {
         if core.phase.is_joined() {
             return;
         }
+        self.synced_with = self.joining_with.filter(|with| with.id == peer.id).or(self.synced_with);
         self.uncompared.retain(|network| !store.is_attached(*network, peer.id));
         while let Some(network) = self.uncompared.pop_first() {
             if compare_network(core, store, members, network) {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | after a comparison with a member that has them | it *vouches*, and this node has each version that it has listed |
 //! | after a comparison with each attached member that is up | each member is the source of its own table |
-//! | for an attachment from the disk, when the lists are complete | `membership::completeness` has waited for them |
+//! | for an attachment from the disk, when the lists are complete | `membership::completeness` has waited for them, unless the node has joined without a comparison for each network |
 //!
 //! A member that awaits the network itself, or does not hold it, says so with a listing without buckets. Nodes before 0.8.0 send no such
 //! listing, and ignore it. The network `host` is never awaited: it belongs to the lists.
@@ -77,6 +77,11 @@ impl Arrivals {
             self.awaited.insert(network, Arrival { is_restored: true, ..Arrival::default() });
             core.awaited_networks.insert(network);
         }
+    }
+
+    /// The start has not compared each network, so the stored attachments count as new attachments.
+    pub(super) fn distrust_start(&mut self) {
+        self.awaited.values_mut().for_each(|arrival| arrival.is_restored = false);
     }
 
     /// This node has attached to a network, and listeners are told next. The first node of a network awaits nothing.

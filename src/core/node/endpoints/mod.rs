@@ -707,8 +707,17 @@ impl Endpoints {
     }
 
     /// A comparison, or the fetch that followed it, got no answer.
-    pub(super) fn comparison_failed(&mut self, now: Now) {
+    pub(super) fn comparison_failed(&mut self, core: &mut Context, now: Now) {
         self.lag.failed(now);
+        self.anti_entropy.failed(core, now);
+    }
+
+    /// A joining node goes on without the tables that it cannot fetch. Their networks stay awaited.
+    pub(super) fn join_without_tables(&mut self, core: &mut Context) {
+        if let Some(peer) = self.anti_entropy.synced_with().filter(|_| !core.phase.is_joined()) {
+            self.arrivals.distrust_start();
+            core.joined_with(peer);
+        }
     }
 
     /// What has not arrived for some time.

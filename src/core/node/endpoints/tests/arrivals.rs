@@ -117,6 +117,25 @@ fn answer_for_an_earlier_attachment_does_not_count() {
 }
 
 #[test]
+fn restarted_node_that_cannot_ask_the_other_member_of_a_network_joins_and_awaits_that_network() {
+    let mut world = world(3, 1);
+    world.attach(2);
+    world.run_for(1_000 * MS);
+    world.unconnectable = Some(0);
+    world.events.clear();
+    world.start(2);
+    world.run_for(9_000 * MS);
+    assert!(!world.node(2).is_complete());
+
+    world.run_for(2_000 * MS);
+    assert!(world.node(2).is_complete() && !has_tables(&world, 2));
+
+    world.unconnectable = None;
+    world.run_for(5_000 * MS);
+    assert_eq!(endpoints_at_arrival(&world, 2), Some(1));
+}
+
+#[test]
 fn restarted_node_has_the_tables_when_its_lists_are_complete() {
     let mut world = world(3, 3);
     world.start(2);

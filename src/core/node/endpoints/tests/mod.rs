@@ -85,6 +85,8 @@ pub(super) struct World {
     pub(super) deaf: BTreeSet<usize>,
     /// A node that reaches no other node, and that no other node reaches.
     cut_off: Option<usize>,
+    /// A node whose datagrams pass, and whose connections fail.
+    unconnectable: Option<usize>,
     pub(super) events: Vec<(u64, usize, Event)>,
     /// A start makes this endpoint unhealthy.
     withdrawn: Option<EndpointId>,
@@ -109,6 +111,7 @@ impl World {
             loss_percent: 0,
             deaf: BTreeSet::new(),
             cut_off: None,
+            unconnectable: None,
             events: Vec::new(),
             withdrawn: None,
             version: "1",
@@ -286,7 +289,7 @@ impl World {
             }
             Item::Request { from, to, id: rpc, request } => {
                 let peer = Peer { id: id(from), role: Role::Worker };
-                let is_cut = self.is_cut(from, to);
+                let is_cut = self.is_cut(from, to) || self.unconnectable.is_some_and(|n| n == from || n == to);
                 let outcome = match &mut self.nodes[to] {
                     _ if is_cut => Err(RpcError::Unreachable),
                     None => Err(RpcError::Refused),
