@@ -110,13 +110,18 @@ impl World {
         is_removed(observer) || is_removed(subject) || !self.trust_each_other(observer, subject)
     }
 
+    /// Whether the node on `host` has not announced the address of its machine yet.
+    fn has_moved(&self, host: HostId) -> bool {
+        self.host(host).identity().is_some_and(|identity| identity.addr != self.addr(host))
+    }
+
     fn judge_suspicion(&mut self, observer: HostId, subject: HostId) {
-        let has_moved = self.host(subject).identity().is_none_or(|identity| identity.addr != self.addr(subject));
         let rtt_max_us = 2 * self.net.base_us(observer, subject) * (100 + self.net.network().jitter_percent) / 100;
         let listed_us =
             self.promises.listed_us.get(&(observer, self.host(subject).member())).copied().unwrap_or_default();
         let is_new = listed_us.max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
-        let has_reason = has_moved
+        let has_reason = self.host(subject).identity().is_none()
+            || self.has_moved(subject)
             || is_new && rtt_max_us > UNMEASURED_RTT_US
             || self.is_estranged(observer, subject)
             || !self.silences(observer, subject).is_empty();
@@ -138,6 +143,7 @@ impl World {
         let has_announced = old.and_then(|old| old.meta.as_ref()).is_some_and(|meta| meta.maintenance_s > 0);
         let goodbye = self.goodbye_of(subject).filter(|_| has_announced && !has_liar);
         if self.is_estranged(observer, subject)
+            || self.has_moved(subject)
             || goodbye.is_none() && (silences.iter().any(is_refusing) || target.is_up() && !target.is_running())
         {
             return;

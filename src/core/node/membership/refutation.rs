@@ -27,9 +27,9 @@ use crate::wire::signed_meta::{Head, SignedMeta};
 /// New generations allowed in [`WINDOW`].
 const NEW_GENERATIONS_MAX: usize = 8;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Beyond that number, a node that is listed as down may return once in so long. Else it would stay down for most of the window
-/// after its link is good again.
-const RETURN_INTERVAL: Duration = Duration::from_millis(4_500);
+/// Beyond that number, a node may take a new generation once in so long. Else it would stay down for most of the window after its link is
+/// good again, or after a change of its address, and a copy of its disk would speak under its id for as long.
+const SLOW_INTERVAL: Duration = Duration::from_millis(4_500);
 /// How long one member is not believed again without proof that it lists this node as down, at most.
 const TOLD_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// That time for each further member that is up. One of them could have proven the failure.
@@ -144,9 +144,9 @@ impl OwnGenerations {
         while self.taken.front().is_some_and(|at| now.mono - *at > WINDOW) {
             self.taken.pop_front();
         }
-        let has_paused = self.taken.back().is_none_or(|at| now.mono - *at >= RETURN_INTERVAL);
-        let may_return = reason == Reason::Return && self.is_reached && has_paused;
-        if is_muted || self.taken.len() >= NEW_GENERATIONS_MAX && !may_return {
+        let has_paused = self.taken.back().is_none_or(|at| now.mono - *at >= SLOW_INTERVAL);
+        let may_exceed = has_paused && (reason == Reason::Other || self.is_reached);
+        if is_muted || self.taken.len() >= NEW_GENERATIONS_MAX && !may_exceed {
             return false;
         }
         self.taken.push_back(now.mono);
@@ -333,10 +333,12 @@ impl Members {
         generations.started_here = None;
         self.take_new_generation(parts, now, me, Reason::Other);
         let generations = &self.generations;
+        // The end of a muting announces the address, too.
         if generations.next_addr.is_some()
-            && let Some(oldest) = generations.taken.front()
+            && !parts.core.phase.is_muted()
+            && let Some(last) = generations.taken.back()
         {
-            parts.core.timers.set(*oldest + WINDOW + Duration::from_micros(1), Alarm::ChangeAddress);
+            parts.core.timers.set(*last + SLOW_INTERVAL, Alarm::ChangeAddress);
         }
     }
 

@@ -207,9 +207,9 @@ fn new_address_is_announced_as_soon_as_a_new_generation_is_allowed() {
     assert_eq!(harness.node.stats().new_generations, 8);
     harness.node.handle_command(after(1_000), Command::ChangeAddress(addr(8)));
     harness.node.handle_command(after(2_000), Command::ChangeAddress(addr(9)));
-    harness.node.handle_timeout(after(59_000));
+    harness.node.handle_timeout(after(4_400));
     assert_eq!((harness.node.identity().addr, harness.node.stats().new_generations), (addr(1), 8));
-    harness.node.handle_timeout(after(60_001));
+    harness.node.handle_timeout(after(4_500));
     assert_eq!((harness.node.identity().addr, harness.node.stats().new_generations), (addr(9), 9));
 }
 
