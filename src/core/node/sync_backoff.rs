@@ -45,9 +45,14 @@ impl SyncBackoff {
         self.equal
     }
 
+    /// A digest differed, and the caller decides when to sync.
+    pub(super) const fn count_difference(&mut self) {
+        self.differences = self.differences.saturating_add(1);
+    }
+
     /// A digest differed. Returns whether to sync now.
     pub(super) fn differs(&mut self, now: Now) -> bool {
-        self.differences += 1;
+        self.count_difference();
         let syncs = self.differences >= DIFFERENCES_MAX && self.take_turn(now);
         if syncs {
             self.differences = 0;

@@ -96,9 +96,12 @@ impl AntiEntropy {
             if self.difference.is_some_and(|DigestDifference { peer, .. }| peer == from || covers(peer)) {
                 self.difference = None;
             }
-        } else if self.difference.is_none() {
-            self.difference = Some(DigestDifference { peer: from, since: now.mono, own: digest(store, from) });
-            core.timers.set(now.mono + DIFFERENCE_MAX, Alarm::DigestDifference);
+        } else {
+            self.backoff.count_difference();
+            if self.difference.is_none() {
+                self.difference = Some(DigestDifference { peer: from, since: now.mono, own: digest(store, from) });
+                core.timers.set(now.mono + DIFFERENCE_MAX, Alarm::DigestDifference);
+            }
         }
         self.compare_if_lasting(core, store, members, now);
         is_equal
