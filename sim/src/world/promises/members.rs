@@ -1,5 +1,6 @@
 //! How late: what quiet nodes have to show about members.
 
+use gossipd::driver::Driver;
 use gossipd::node::micros;
 use gossipd::record::network::{Cidr, Endpoint};
 use gossipd::record::{Availability, Status};
@@ -230,13 +231,15 @@ impl World {
         let changed_us = faults.chain(self.promises.calm.turnover_us.values().copied()).fold(*quiet_us, u64::max);
         let window_us = row.meta.as_ref().map_or(0, |meta| u64::from(meta.maintenance_s) * 1_000_000);
         let due_us = changed_us + window_us + waits_us + micros(config.alone_timeout) + deadlines.settle_us;
-        // A refused connection keeps a node from calling itself isolated, and ends no isolation.
+        // A refused connection keeps a node from calling itself isolated, and ends no isolation. A node that joins may see no refusal: it
+        // does not know yet how far the members are.
         let has_had_silence = self.promises.calm.disturbances.iter().any(|fault| {
             fault.harm != Harm::Nothing
                 && !matches!(fault.fault.what, What::Kill { new_address: false, announce_s: None, .. })
         });
-        let is_isolated = self.host(observer).driver().is_some_and(|driver| driver.view().is_isolated)
-            && (has_had_silence || failure != Failure::Killed || row.identity.addr != self.addr(subject));
+        let may_be_isolated = has_had_silence || failure != Failure::Killed || row.identity.addr != self.addr(subject);
+        let view = self.host(observer).driver().map(Driver::view);
+        let is_isolated = view.is_some_and(|view| view.is_isolated && (may_be_isolated || !view.is_joined));
         let is_any_sick = self
             .disturbances(Harm::Silence)
             .any(|fault| fault.to_us.is_none() && fault.fault.hosts != [subject.index()]);
