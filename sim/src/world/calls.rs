@@ -64,7 +64,10 @@ impl World {
         self.command(host, Command::AddContacts(contacts));
         if let Some(anchors) = anchors.ok().filter(|_| is_proven) {
             self.command(host, Command::TrustAnchors(anchors));
-            self.command(host, Command::FollowRestoredManager(Vec::new()));
+            // The node forgets deletions, which is right only beside a restored manager.
+            if self.oracle.specs.all().iter().all(|accepted| !accepted.spec().is_deletion()) {
+                self.command(host, Command::FollowRestoredManager(Vec::new()));
+            }
         }
     }
 }
