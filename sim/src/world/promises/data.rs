@@ -16,6 +16,10 @@ impl World {
     pub(super) fn judge_data(&mut self, look: &Look) {
         self.promises.owed.retain(|(observer, _), _| look.quiet.contains_key(observer));
         for (observer, other) in look.connected.keys().copied() {
+            if self.is_kept_from_joining(look, observer) {
+                self.promises.owed.retain(|(host, _), _| *host != observer);
+                continue;
+            }
             self.judge_specs_of(look, observer, other);
             self.judge_tables_of(look, observer, other);
         }
@@ -31,6 +35,13 @@ impl World {
             self.judge_rotation(look, observer);
             self.judge_removals(look, observer);
         }
+    }
+
+    /// A node that has not joined compares no digests. It syncs with random members, which a fault may keep from answering.
+    fn is_kept_from_joining(&self, look: &Look, host: HostId) -> bool {
+        let calm_us = self.now_us().saturating_sub(look.deadlines.settle_us);
+        self.node(host).is_some_and(|node| !node.is_joined())
+            && self.disturbances(Harm::Silence).any(|fault| fault.lasts_after(calm_us))
     }
 
     fn judge_specs_of(&mut self, look: &Look, observer: HostId, other: HostId) {
