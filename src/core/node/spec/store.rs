@@ -173,6 +173,8 @@ struct Permissions {
     /// The authority entries in force: the last role, the first removal, and the last CA step.
     in_force: BTreeMap<SpecKey, StoredSpec>,
     cas: TrustedCas,
+    /// The last step of a rotation is stored, in force or not. The demotion that puts it in force may be a re-signed entry itself.
+    has_rotated: bool,
 }
 
 impl Permissions {
@@ -199,6 +201,7 @@ impl Permissions {
     /// Applies the next authority entry, in order of time.
     fn apply(&mut self, stored: &StoredSpec) {
         let StoredSpec { spec, certified, .. } = stored;
+        self.has_rotated |= matches!(spec.value, SpecValue::Ca(CaStep { phase: CaPhase::Only, .. }));
         if !self.permits(*certified, spec) {
             return;
         }
@@ -473,7 +476,7 @@ impl SpecStore {
     pub(in crate::node) fn accepts_new_signer(&self, by: Certified, is_new_ca: bool, timestamp: Timestamp) -> bool {
         let Rights { is_member, is_manager } = self.permissions.rights_at(by, timestamp.at);
         let has_right = is_manager || (is_member && by.id == timestamp.signer);
-        has_right && (is_new_ca || self.permissions.cas.base_since.is_some())
+        has_right && (is_new_ca || self.permissions.has_rotated)
     }
 
     // ---- changes -------------------------------------------------------------------------------------------------

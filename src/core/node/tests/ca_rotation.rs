@@ -174,6 +174,20 @@ fn resigned_entry_is_refused_unless_the_ca_was_changed() {
 }
 
 #[test]
+fn resigned_demotion_is_accepted_after_a_void_demotion_of_the_manager_that_has_rotated() {
+    let demotion = |by, at_ms, of| signed_under(1, by, at_ms, Subject::Node(id(of)), SpecValue::Role(Role::Worker));
+    let first = demotion(2, 10, 3);
+    let certified = first.verify(cluster(), &both_anchors(), id(2)).unwrap().certified;
+    let mut harness = Harness::new();
+    assert!(harness.accepts(rotation_step(1, 2, 30, 1, CaPhase::Only)));
+    assert!(harness.accepts(demotion(3, 20, 2)));
+
+    assert!(harness.accepts(first.re_sign(certified, cluster(), &credential_of(1, 2))));
+    let role = |node| harness.node.spec.node_spec(id(node)).role.map(|entry| entry.value.clone());
+    assert_eq!((role(2), role(3)), (None, Some(SpecValue::Role(Role::Worker))));
+}
+
+#[test]
 fn removed_or_demoted_manager_cannot_resign_later_entries() {
     for value in [SpecValue::Removed, SpecValue::Role(Role::Worker)] {
         let mut harness = Harness::new();
