@@ -333,6 +333,10 @@ impl World {
         let Some((mut tables, appeared)) = changes else { return };
         self.end_pending_marks(host);
         tables.extend(self.oracle.endpoints.pending_for(host));
+        // A lost table may be replaced by a table with the same records, which causes no event.
+        for owner in self.oracle.endpoints.lost_owners_at(host) {
+            tables.extend(self.oracle.view(host).endpoints().of_owner(owner).map(|(scope, ..)| (owner, scope)));
+        }
         for table in &tables {
             self.check_table(host, *table);
         }

@@ -399,6 +399,11 @@ impl EndpointOracle {
         self.end_lost(now_us);
     }
 
+    /// The owners whose lost tables `observer` still shows.
+    pub(in crate::world) fn lost_owners_at(&self, observer: HostId) -> impl Iterator<Item = u32> {
+        self.lost.iter().filter(move |lost| lost.shown_by.contains(&observer)).map(|lost| lost.owner)
+    }
+
     /// Notes which lost tables of an owner `observer` no longer shows.
     pub(in crate::world) fn update_lost(
         &mut self,
