@@ -245,6 +245,11 @@ impl World {
         !self.promises.are_judged || one == other || is_known() && self.trust_each_other(one, other)
     }
 
+    /// Whether a fault has silenced a host or a path within the last `for_us`.
+    pub(super) fn has_recent_silence(&self, for_us: u64) -> bool {
+        self.disturbances(Harm::Silence).any(|fault| fault.lasts_after(self.now_us().saturating_sub(for_us)))
+    }
+
     /// Whether this is a hunt in which nothing has delayed a packet for that time.
     pub(in crate::world) fn is_all_swift(&self, for_us: u64) -> bool {
         let mut faults =

@@ -39,9 +39,7 @@ impl World {
 
     /// A node that has not joined compares no digests. It syncs with random members, which a fault may keep from answering.
     fn is_kept_from_joining(&self, look: &Look, host: HostId) -> bool {
-        let calm_us = self.now_us().saturating_sub(look.deadlines.settle_us);
-        self.node(host).is_some_and(|node| !node.is_joined())
-            && self.disturbances(Harm::Silence).any(|fault| fault.lasts_after(calm_us))
+        self.node(host).is_some_and(|node| !node.is_joined()) && self.has_recent_silence(look.deadlines.settle_us)
     }
 
     fn judge_specs_of(&mut self, look: &Look, observer: HostId, other: HostId) {

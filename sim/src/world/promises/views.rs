@@ -166,9 +166,7 @@ impl World {
         let Some(driver) = self.host(observer).driver() else { return };
         let (view, reasons) = (driver.view(), driver.node().health().reasons);
         // A start needs the table of each network, and a sick member may be the only other member of a network.
-        let may_await_table = self
-            .disturbances(Harm::Silence)
-            .any(|fault| fault.lasts_after(self.now_us().saturating_sub(look.deadlines.settle_us)));
+        let may_await_table = self.has_recent_silence(look.deadlines.settle_us);
         let has_clock_fault =
             self.disturbances(Harm::Nothing).any(|fault| matches!(fault.fault.what, What::Clock { .. }));
         let is_healthy = reasons.iter().all(|reason| *reason == Degraded::ClockSkew && has_clock_fault);
