@@ -175,7 +175,10 @@ fn removed_node_learns_it_and_can_only_join_with_a_new_id() {
     for node in &nodes[..2] {
         wait_not_listed(node, &id);
     }
-    assert!(!nodes[2].is_member_on_disk());
+    // The report does not wait for the disk, which may hang.
+    wait_for("three to delete its membership", || {
+        if nodes[2].is_member_on_disk() { Err("cluster.json is still there".to_owned()) } else { Ok(()) }
+    });
     // It joins again with a new id.
     nodes[2].join(&nodes[0], "worker");
     assert_ne!(nodes[2].id(), id);
