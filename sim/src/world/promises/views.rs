@@ -108,9 +108,19 @@ impl World {
         };
         // Nodes vouch for no member that they list as down.
         let member = self.host(owner).member();
-        let was_away = |since_us| {
-            let mut stops = self.disturbances(Harm::Process);
-            stops.any(|fault| fault.hits(owner) && fault.from_us <= since_us && fault.lasts_after(written_us))
+        let was_away = |since_us: u64| {
+            let mut away_us = since_us;
+            for fault in self.disturbances(Harm::Process).filter(|fault| fault.hits(owner)) {
+                if fault.from_us > away_us {
+                    continue;
+                }
+                if fault.lasts_after(written_us) {
+                    return true;
+                }
+                // A process that stops again before its tables have spread has not returned.
+                away_us = away_us.max(fault.to_us.unwrap_or_default() + self.deadlines().spread_us);
+            }
+            false
         };
         let was_down = self
             .promises
