@@ -302,9 +302,11 @@ impl SpecOracle {
         self.by_key.keys().filter_map(|key| self.final_deletion(key)).cloned().collect()
     }
 
-    /// Whether a node has had this entry.
+    /// Whether a node has had this entry, and has not stopped while the entry was on its way to the disk.
     pub(in crate::world) fn has_had(&self, holder: (HostId, NodeId), spec: &SpecEntry) -> bool {
-        self.get(spec.timestamp).is_some_and(|accepted| accepted.holders.contains(&holder))
+        let has =
+            |accepted: &AcceptedSpec| accepted.holders.contains(&holder) && !accepted.unstored.contains(&holder.0);
+        self.get(spec.timestamp).is_some_and(has)
     }
 
     /// Whether any entry, valid or not, has demoted or removed a node.
