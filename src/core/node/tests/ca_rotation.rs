@@ -100,6 +100,15 @@ fn spec_entries_stay_valid_when_their_ca_is_replaced() {
 }
 
 #[test]
+fn new_ca_is_the_last_ca_also_on_a_node_that_lacks_the_steps_of_its_own_ca() {
+    let mut harness = Harness::new();
+    harness.node.handle_command(NOW, Command::TrustAnchors(both_anchors()));
+    harness.renew_certificate(2);
+    assert!(harness.accepts(rotation_step(2, 2, 20, 3, CaPhase::Trust)));
+    assert_eq!(harness.node.authorities().trusted, [1, 2, 3].map(ca_certificate));
+}
+
+#[test]
 fn node_that_joined_under_a_new_ca_trusts_it_also_if_the_step_to_use_it_arrives_first() {
     let mut harness = Harness::new();
     assert!(harness.accepts(rotation_step(1, 2, 20, 1, CaPhase::Only)));
