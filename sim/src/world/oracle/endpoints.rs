@@ -174,8 +174,10 @@ impl EndpointOracle {
     pub(in crate::world) fn deleted(&self, table: TableId, key: &RecordKey, held: Version) -> Option<Lifetime> {
         let table = self.tables.get(&table)?;
         let history = table.history.get(key)?;
-        let (from, _) = history.iter().rev().find(|(version, _)| *version <= held)?;
-        let (until, _) = history.iter().find(|(version, hash)| *version > held && hash.is_none())?;
+        // In order of time: an owner that has lost its tables and its generation may begin with lower versions.
+        let mut history = history.iter().skip(history.iter().rposition(|(version, _)| *version <= held)?);
+        let (from, _) = history.next()?;
+        let (until, _) = history.find(|(version, hash)| *version > held && hash.is_none())?;
         (*until <= table.seen).then_some(*from..*until)
     }
 
