@@ -1,5 +1,6 @@
 //! Starts and boots of owners: what they withdraw, and whether other nodes show a dead endpoint as usable (`checks::revivals`).
 
+use gossipd::node::Node;
 use gossipd::node::endpoints::store::RecordChange;
 use gossipd::record::network::{Endpoint, EndpointState};
 use gossipd::record::{Status, Version};
@@ -53,6 +54,9 @@ impl World {
         let versions =
             own_scopes(node.endpoints()).map(|scope| (scope, node.endpoints().version(scope, node.identity().id)));
         self.host_mut(host).own_writes.followed = versions.collect();
+        if own_scopes(node.endpoints()).any(|scope| self.has_overtaken_table(owner, node, scope)) {
+            self.oracle.endpoints.set_ambiguous(owner);
+        }
         self.oracle.endpoints.note_start(owner, node.identity().generation, has_booted);
         if !self.oracle.endpoints.is_ambiguous(owner) {
             // The disk may have missed what the last process has put in force, or have more than that. So the whole table counts.
@@ -68,6 +72,14 @@ impl World {
                 self.oracle.endpoints.start_with(owner, &whole);
             }
         }
+    }
+
+    /// Whether a node starts with a write that was stored and never in force, as the result of a check has overtaken it. A table without
+    /// endpoints keeps that version until a member shows the later one, so either version may remain.
+    fn has_overtaken_table(&self, owner: u32, node: &Node, scope: Scope) -> bool {
+        let (table, version) = ((owner, scope_number(scope)), node.endpoints().version(scope, node.identity().id));
+        let oracle = &self.oracle.endpoints;
+        version != Version::NONE && version < oracle.version(table) && oracle.content_at(table, version).is_none()
     }
 
     /// Whether `observer` had a table of `owner` from before its last start, before the present input. Then it may keep the owner's

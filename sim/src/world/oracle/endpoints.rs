@@ -144,6 +144,11 @@ impl EndpointOracle {
         self.tables.get(&table).map(|table| table.content).unwrap_or_default()
     }
 
+    /// The same at a version; none: that version was never in force.
+    pub(in crate::world) fn content_at(&self, table: TableId, version: Version) -> Option<(u64, u32)> {
+        self.tables.get(&table)?.contents.get(&version).copied()
+    }
+
     pub(in crate::world) fn version(&self, table: TableId) -> Version {
         self.tables.get(&table).map(|table| table.version).unwrap_or_default()
     }
