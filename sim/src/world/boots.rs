@@ -57,6 +57,7 @@ impl World {
         if own_scopes(node.endpoints()).any(|scope| self.has_overtaken_table(owner, node, scope)) {
             self.oracle.endpoints.set_ambiguous(owner);
         }
+        let is_repeated = self.oracle.endpoints.last_start(owner) == Some(node.identity().generation);
         self.oracle.endpoints.note_start(owner, node.identity().generation, has_booted);
         if !self.oracle.endpoints.is_ambiguous(owner) {
             // The disk may have missed what the last process has put in force, or have more than that. So the whole table counts.
@@ -69,7 +70,13 @@ impl World {
             };
             let new: Vec<_> = own_scopes(tables).filter(is_new).collect();
             for whole in new.into_iter().filter_map(|scope| tables.delta_since(scope, id, Version::NONE)) {
+                let table = (owner, scope_number(whole.scope));
+                let before = self.oracle.endpoints.content_at(table, whole.version());
                 self.oracle.endpoints.start_with(owner, &whole);
+                // A start that repeats a generation may repeat a version, too (`docs/limits.md`).
+                if is_repeated && before.is_some_and(|before| before != self.oracle.endpoints.content(table)) {
+                    self.oracle.endpoints.set_ambiguous(owner);
+                }
             }
         }
     }
