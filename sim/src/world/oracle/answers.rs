@@ -28,6 +28,8 @@ const CHANGE_US: u64 = 10_000_000;
 const MISLED_US: u64 = 10_000_000;
 /// A daemon that is back within this time is awaited by all that start with it.
 const SHORT_RESTART_US: u64 = 6_000_000;
+/// The rest of the 10 s for which a start waits. A daemon that stops again within this time may not have given its tables.
+const RETURN_US: u64 = 4_000_000;
 
 /// What has kept a host from doing its work, beside its disk and the network.
 #[derive(Debug, Clone, Copy, Default)]
@@ -40,6 +42,8 @@ struct Troubles {
     last_us: u64,
     /// When its daemon has last ended without a goodbye.
     killed_us: Option<u64>,
+    /// When its last restarts in a row have begun, and when the last of them ends.
+    restarts_us: Option<(u64, u64)>,
     /// It has lost its peers or its address, and the network has not been sound since. It may have reached no contact yet.
     is_stranger: bool,
     /// Since when it reaches no other host.
@@ -69,7 +73,15 @@ impl World {
         match fault.what {
             // The network knows its own faults.
             What::Disk { .. } | What::Net { .. } => {}
-            What::Kill { disk: Disk::Intact, new_address: false, .. } if is_short => {}
+            What::Kill { disk: Disk::Intact, new_address: false, .. } if is_short => {
+                let earlier = troubles.restarts_us.filter(|(_, until_us)| fault.at_us < until_us + RETURN_US);
+                let from_us = earlier.map_or(fault.at_us, |(from_us, _)| from_us);
+                let until_us = fault.until_us.unwrap_or(now_us);
+                troubles.restarts_us = Some((from_us, until_us));
+                if until_us >= from_us + SHORT_RESTART_US {
+                    troubles.last_us = now_us;
+                }
+            }
             What::Kill { .. } | What::Crash { .. } | What::Leave => {
                 troubles.absences = if begins { troubles.absences + 1 } else { troubles.absences.saturating_sub(1) };
                 troubles.last_us = now_us;
