@@ -71,7 +71,7 @@ pub(in crate::world) struct LostTables {
 #[derive(Debug, Default)]
 pub struct EndpointOracle {
     tables: BTreeMap<TableId, Table>,
-    /// Owners whose node id several nodes use: their tables are not checked.
+    /// Owners whose versions do not tell the content, as when several nodes use one id: their tables are not checked.
     ambiguous: BTreeSet<u32>,
     pending: BTreeMap<TableId, Vec<PendingWrite>>,
     lost: Vec<LostTables>,

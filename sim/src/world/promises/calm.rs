@@ -63,6 +63,8 @@ pub(super) struct Calm {
     pub(super) disturbances: Vec<Disturbance>,
     /// When a process has last started or stopped on each host.
     pub(super) turnover_us: BTreeMap<HostId, u64>,
+    /// When a node was last muted beside a copy of its disk.
+    pub(super) muted_us: u64,
     /// The addresses of members that each host has had, and since when.
     addresses: BTreeMap<HostId, BTreeMap<SocketAddr, u64>>,
     connected_since_us: BTreeMap<(HostId, HostId), u64>,

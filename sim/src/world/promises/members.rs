@@ -1,7 +1,7 @@
 //! How late: what quiet nodes have to show about members.
 
 use gossipd::driver::Driver;
-use gossipd::node::micros;
+use gossipd::node::{Node, micros};
 use gossipd::record::network::{Cidr, Endpoint};
 use gossipd::record::{Availability, Status};
 use gossipd_core::traffic::Offer;
@@ -36,6 +36,9 @@ fn word(row: Option<&Row>) -> &'static str {
 
 impl World {
     pub(super) fn judge_members(&mut self, look: &Look) {
+        if self.running().any(|host| self.node(host).is_some_and(Node::is_muted)) {
+            self.promises.calm.muted_us = self.now_us();
+        }
         for (observer, subject) in look.connected.keys().copied() {
             self.judge_peer(look, observer, subject);
             self.judge_departures(look, observer, subject);
@@ -229,6 +232,8 @@ impl World {
         // Each change of the hosts or the network may take away the probers of a round.
         let faults = self.disturbances(Harm::Silence).map(|fault| fault.to_us.unwrap_or(fault.from_us));
         let changed_us = faults.chain(self.promises.calm.turnover_us.values().copied()).fold(*quiet_us, u64::max);
+        // A muted node answers connections, and probes for no other node, like a node whose UDP port is blocked.
+        let changed_us = changed_us.max(self.promises.calm.muted_us);
         let window_us = row.meta.as_ref().map_or(0, |meta| u64::from(meta.maintenance_s) * 1_000_000);
         let due_us = changed_us + window_us + waits_us + micros(config.alone_timeout) + deadlines.settle_us;
         // A refused connection keeps a node from calling itself isolated, and ends no isolation. A node that joins may see no refusal: it
