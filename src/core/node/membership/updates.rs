@@ -80,6 +80,10 @@ impl Members {
         parts.endpoints.member_changed(parts.core, &self.list, now, &status_change);
         if has_gone_down {
             self.generations.lost_contact(id);
+            // The start may have waited for the tables of that member only.
+            if !parts.core.phase.is_joined() {
+                self.sync_again(parts.core, now);
+            }
         }
         if has_gone_down || is_back {
             self.sync.search_soon(parts.core, &self.list, now);
