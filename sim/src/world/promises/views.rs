@@ -197,9 +197,12 @@ impl World {
         let Some(driver) = self.host(host).driver() else { return };
         let is_steady =
             |fault: &Disturbance| matches!(fault.fault.what, What::Net { .. }) && fault.fault.flap.is_none();
-        let is_mute =
-            self.disturbances(Harm::Silence).filter(|fault| fault.hits(host) && fault.to_us.is_none()).all(is_steady)
-                && self.running().all(|other| other == host || self.net.drops_all(host, other));
+        let is_on_path = |fault: &Disturbance| {
+            matches!(fault.fault.what, What::Net { .. }) && self.running().any(|other| fault.is_between(host, other))
+        };
+        let mut lasting = self.disturbances(Harm::Silence).filter(|fault| fault.to_us.is_none());
+        let is_mute = lasting.all(|fault| is_steady(fault) || !fault.hits(host) && !is_on_path(fault))
+            && self.running().all(|other| other == host || self.net.drops_all(host, other));
         // Forged requests pass each cut.
         let is_mute = is_mute
             && !self
