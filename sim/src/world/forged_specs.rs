@@ -21,7 +21,11 @@ const REPLAYED_MAX: usize = 32;
 impl World {
     /// A member sends `host` a spec that it must refuse. Checks that nothing changes.
     pub(crate) fn send_forged_spec(&mut self, fault: u64, host: HostId, rng: &mut ChaCha12Rng) {
-        if !self.is_running(host) || self.host(host).is_paused() {
+        // Genuine entries that wait would change the node, too.
+        if !self.is_running(host)
+            || self.host(host).is_paused()
+            || self.node(host).is_some_and(Node::has_received_specs)
+        {
             return;
         }
         let Some((what, signed)) = self.forged_spec(host, rng) else { return };

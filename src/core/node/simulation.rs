@@ -31,6 +31,11 @@ impl Node {
         self.core.channel.seal(to, payload).ok()
     }
 
+    /// Whether spec entries of earlier messages wait. The next message with entries makes this node handle them.
+    pub fn has_received_specs(&self) -> bool {
+        self.spec.has_received()
+    }
+
     /// Whether this node is that mutant.
     #[inline]
     pub const fn is_mutant(&self, mutant: Mutant) -> bool {

@@ -107,9 +107,14 @@ impl Spec {
         self.received.0.len() <= WAITING_MAX
     }
 
+    /// Whether received entries wait.
+    pub(in crate::node) fn has_received(&self) -> bool {
+        !self.received.0.is_empty()
+    }
+
     /// Whether received entries wait, or a comparison goes on.
     pub(super) fn is_receiving(&self, now: Now) -> bool {
-        !self.received.0.is_empty() || self.is_comparing(now)
+        self.has_received() || self.is_comparing(now)
     }
 
     fn is_comparing(&self, now: Now) -> bool {
