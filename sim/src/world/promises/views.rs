@@ -200,8 +200,8 @@ impl World {
         let is_on_path = |fault: &Disturbance| {
             matches!(fault.fault.what, What::Net { .. }) && self.running().any(|other| fault.is_between(host, other))
         };
-        let mut lasting = self.disturbances(Harm::Silence).filter(|fault| fault.to_us.is_none());
-        let is_mute = lasting.all(|fault| is_steady(fault) || !fault.hits(host) && !is_on_path(fault))
+        let is_lasting = |fault: &&Disturbance| fault.to_us.is_none() && (fault.hits(host) || is_on_path(fault));
+        let is_mute = self.disturbances(Harm::Silence).filter(is_lasting).all(is_steady)
             && self.running().all(|other| other == host || self.net.drops_all(host, other));
         // Forged requests pass each cut.
         let is_mute = is_mute
