@@ -7,6 +7,8 @@ use crate::world::host::HostId;
 const BYTES_PER_NODE_MAX: u64 = 20_000;
 /// Datagram bytes that a node may send per second in addition.
 const BYTES_BASE_MAX: u64 = 1_000_000;
+/// Rounds of an open `--wait` in a second: a member that does not answer is asked each 320 ms, and gets a deletion again.
+const WAIT_ROUNDS_MAX: usize = 4;
 /// Entries of a queue for each node that ever existed.
 const QUEUE_PER_NODE_MAX: usize = 16;
 /// Entries of a queue in addition.
@@ -22,7 +24,7 @@ impl Checks {
     }
 
     /// The queues of a node, and the datagram bytes it sent in the last second. `existing`: nodes that ever existed. `signed`: the
-    /// spec entries that it has made in that second. Each of them may cost a datagram for each node.
+    /// spec entries that it has made in that second. Each of them may cost a datagram for each node, and so may each round of a wait.
     pub(crate) fn resources(
         &mut self,
         host: HostId,
@@ -35,8 +37,9 @@ impl Checks {
         for (name, depth) in depths {
             self.check(Rule::Q3, *depth <= cap, || format!("{host}: {depth} entries in {name}, limit {cap}"));
         }
-        let budget =
-            BYTES_BASE_MAX + (BYTES_PER_NODE_MAX + (signed * self.datagram_bytes_max) as u64) * existing as u64;
+        let waits = depths.iter().find(|(name, _)| *name == "ack-waits").map_or(0, |(_, depth)| *depth);
+        let asked_bytes = (signed + waits * WAIT_ROUNDS_MAX) * self.datagram_bytes_max;
+        let budget = BYTES_BASE_MAX + (BYTES_PER_NODE_MAX + asked_bytes as u64) * existing as u64;
         self.check(Rule::Q2, bytes <= budget, || format!("{host}: {bytes} bytes, budget {budget}"));
     }
 
