@@ -390,7 +390,8 @@ impl Run {
             self.measured.tail_from = sent;
         }
         let peak = self.world.take_running_peak();
-        self.world.checks_mut().second(second.datagrams, peak);
+        let questions = self.world.open_questions();
+        self.world.checks_mut().second(second.datagrams, peak, questions);
         self.world.check_shared_addresses();
         self.world.follow_deletions();
         self.measured.seconds.push(second);

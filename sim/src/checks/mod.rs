@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use gossipd::node::Config;
 
 pub use self::membership::StatusTransition;
+pub(crate) use self::resources::open_waits;
 pub(crate) use self::specs::{maybe as maybe_entry, words as entry_words};
 use crate::results::outcome::{CheckResult, Protocol};
 use crate::world::foca_baseline;

@@ -7,6 +7,7 @@ use gossipd::record::NodeId;
 use gossipd::record::spec::{NodeSpec, SpecField, Subject};
 
 use super::observed_members::{ObservedNode, Row};
+use crate::checks::open_waits;
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::node_under_test::NodeUnderTest;
@@ -59,6 +60,12 @@ impl World {
         depths.iter().for_each(|(_, depth)| self.counters.note_queue(*depth));
         let signed = self.oracle.specs.signed_since(self.node_id(id), self.now_us().saturating_sub(1_000_000));
         self.checks.resources(id, &depths, self.oracle.members.count(), bytes, signed);
+    }
+
+    /// The open waits of all nodes, times the members that each wait may ask.
+    pub(crate) fn open_questions(&self) -> u64 {
+        let nodes = self.running().filter_map(|id| self.host(id).node());
+        (nodes.map(|node| open_waits(&node.queue_depths())).sum::<usize>() * self.oracle.members.count()) as u64
     }
 
     /// Compares the member list of one node with foca's.
