@@ -75,8 +75,7 @@ impl Spec {
         // accept the step.
         let is_later = |ca: &&[u8]| after(latest).any(|later| later == *ca);
         let is_awaited = |ca: &&[u8]| {
-            self.own_ca() == Some(ca_tag(ca)) && !is_introduced(ca)
-                || self.given_cas.iter().any(|given| given == ca) && is_later(ca)
+            self.own_ca() == Some(ca_tag(ca)) && !is_introduced(ca) || self.given_cas.iter().any(|given| given == ca)
         };
         // The order counts: the last CA is the new CA, also for nodes that get this list with their certificates.
         let (later, earlier): (Vec<_>, Vec<_>) = after(base).filter(is_awaited).partition(is_later);

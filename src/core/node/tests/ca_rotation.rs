@@ -109,6 +109,15 @@ fn new_ca_is_the_last_ca_also_on_a_node_that_lacks_the_steps_of_its_own_ca() {
 }
 
 #[test]
+fn node_that_is_admitted_during_a_rotation_keeps_the_new_ca_when_the_step_of_a_concurrent_rotation_arrives_first() {
+    let mut harness = Harness::new();
+    harness.node.handle_command(NOW, Command::TrustAnchors(both_anchors()));
+    assert!(harness.accepts(rotation_step(1, 3, 10, 3, CaPhase::Trust)));
+    assert!(harness.accepts(rotation_step(2, 4, 20, 2, CaPhase::Trust)));
+    assert_eq!(harness.node.authorities().trusted, [1, 3, 2].map(ca_certificate));
+}
+
+#[test]
 fn node_that_joined_under_a_new_ca_trusts_it_also_if_the_step_to_use_it_arrives_first() {
     let mut harness = Harness::new();
     assert!(harness.accepts(rotation_step(1, 2, 20, 1, CaPhase::Only)));
