@@ -254,7 +254,9 @@ impl World {
                 .filter(|_| !is_cloned),
             has_left,
             must_know_leave: old.is_some_and(|old| old.status == Status::Left)
-                || has_left && self.is_goodbye_undisturbed(subject) && !self.has_long_metadata(subject),
+                || has_left && self.is_goodbye_undisturbed(subject) && !self.has_long_metadata(subject)
+// An announced shutdown makes a node suspect on purpose.
+ && !self.shuts_down(subject),
             shares_address: other.is_some(),
             is_calm: self.net.is_lossless()
                 && self.net.is_clear()
