@@ -253,10 +253,12 @@ impl World {
                 .and_then(|row| members.incarnation(member, row.identity.generation))
                 .filter(|_| !is_cloned),
             has_left,
+            // An announced shutdown makes a node suspect on purpose.
             must_know_leave: old.is_some_and(|old| old.status == Status::Left)
-                || has_left && self.is_goodbye_undisturbed(subject) && !self.has_long_metadata(subject)
-// An announced shutdown makes a node suspect on purpose.
- && !self.shuts_down(subject),
+                || has_left
+                    && self.is_goodbye_undisturbed(subject)
+                    && !self.has_long_metadata(subject)
+                    && !self.shuts_down(subject),
             shares_address: other.is_some(),
             is_calm: self.net.is_lossless()
                 && self.net.is_clear()
