@@ -295,6 +295,7 @@ impl World {
         let table = (owner, scope_number(scope));
         let [old, new] = [old, new].map(|body| body.map(|body| hash_of(scope, &body)));
         let record = new.map(|hash| Record { hash, down_since_ms: marks.1 });
+        self.note_unapplied(observer, table);
         self.follow_life(observer, owner, change, marks.1.is_some());
         let may_keep_mark = marks.1.is_some() && self.awaits_table(observer, owner, false);
         let view = self.oracle.view_mut(observer);

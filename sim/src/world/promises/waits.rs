@@ -17,6 +17,7 @@ use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::node_under_test::NodeUnderTest;
+use crate::world::oracle::observed_endpoints::TableId;
 use crate::world::rare_states::Rare;
 
 /// With more open waits, only their ends are judged: each look at a wait takes time.
@@ -76,6 +77,8 @@ struct Report {
 pub(super) struct Waits {
     open: Vec<Wait>,
     reports: BTreeMap<HostId, Report>,
+    /// The tables that have changed since the last report on each host, with the version before the first of these changes.
+    unapplied: BTreeMap<(HostId, TableId), Version>,
 }
 
 impl World {
@@ -119,7 +122,16 @@ impl World {
             .waits
             .reports
             .insert(host, Report { process: self.host(host).process(), at_us: self.now_us(), revision });
+        self.promises.waits.unapplied.retain(|(other, _), _| *other != host);
         self.command(host, Command::Applied(revision));
+    }
+
+    /// The node on `host` tells its programs of a change in a table.
+    pub(in crate::world) fn note_unapplied(&mut self, host: HostId, table: TableId) {
+        if self.report_of(host).is_some_and(|report| report.revision.is_some()) {
+            let before = self.oracle.view(host).endpoints().version(table);
+            self.promises.waits.unapplied.entry((host, table)).or_insert(before);
+        }
     }
 
     /// The report of a network agent that runs on `host`.
@@ -207,12 +219,11 @@ impl World {
                 let holds = self.oracle.endpoints.is_attached(self.owner(host), scope_number(version.scope))
                     && (host == wait.by.host
                         || self.row(host, wait.by.host).is_some_and(|row| row.status != Status::Left));
-                // A node that starts may get a table only after the deletion of all its records. Then there is nothing to apply.
+                // A node may fetch several versions at once. If their changes cancel out, there is nothing to apply.
                 let table = (self.owner(wait.by.host), scope_number(version.scope));
-                let is_news = node.is_complete() || self.oracle.view(host).endpoints().content(table).1 > 0;
-                let is_unapplied = self.report_of(host).filter(|_| is_news).is_some_and(|report| {
-                    report.at_us < *written_us && report.revision.is_some_and(|revision| revision < node.revision())
-                });
+                let applied = self.promises.waits.unapplied.get(&(host, table));
+                let is_unapplied = applied.is_some_and(|applied| *applied < version.version)
+                    && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
                 let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
                 let was_dropped = !is_held && self.may_detach_late(wait.by.host, version.scope, *written_us);
                 !holds || was_dropped || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
