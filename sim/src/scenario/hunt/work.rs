@@ -116,7 +116,10 @@ impl Draft {
         };
         let subject = if kind == WorkKind::Roles && self.chance(50) { self.below(self.managers) } else { subject };
         let setting = self.setting(kind);
-        self.set(by, subject, at_us, setting);
+        // One call may make several entries, which share a write to the disk and a wait.
+        let has_several = matches!(kind, WorkKind::Availability | WorkKind::Labels) && self.chance(15);
+        let subjects = if has_several { (0..self.nodes).collect() } else { vec![subject] };
+        self.set_all(by, subjects, at_us, setting);
         if kind == WorkKind::Roles {
             self.act_unaware(by, subject, at_us);
         }
@@ -213,7 +216,11 @@ impl Draft {
     }
 
     fn set(&mut self, by: usize, subject: usize, at_us: u64, setting: SpecSetting) {
-        let (by, subjects, wait_for_acks) = (vec![by], vec![subject], self.chance(50));
+        self.set_all(by, vec![subject], at_us, setting);
+    }
+
+    fn set_all(&mut self, by: usize, subjects: Vec<usize>, at_us: u64, setting: SpecSetting) {
+        let (by, wait_for_acks) = (vec![by], self.chance(50));
         self.plan.operator_actions.push(OperatorAction { at_us, by, subjects, reason: None, wait_for_acks, setting });
     }
 

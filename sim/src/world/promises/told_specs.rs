@@ -94,7 +94,7 @@ impl World {
             let shown = self.oracle.view(host).spec(&entry.key()).map(|shown| shown.spec.clone());
             let is_shown = shown.as_ref().is_some_and(|shown| shown.value == entry.value);
             let is_exempt = entry.key().field == SpecField::Ca || entry.is_deletion() && shown.is_none();
-            self.promise(Rule::Told, is_confirmed == is_shown || is_exempt || made.len() > 1, |_| {
+            self.promise(Rule::Told, is_confirmed == is_shown || is_exempt || !is_confirmed && made.len() > 1, |_| {
                 format!(
                     "{host} confirms {}: {is_confirmed}, and shows {}",
                     entry_words(&entry),
