@@ -73,11 +73,11 @@ impl Spec {
         let after = |earlier| self.anchors.certificates().skip_while(move |ca| *ca != earlier).skip(1);
         // Entries arrive in any order. The step that introduces a CA may be signed under that CA, so a node that dropped the CA could never
         // accept the step.
-        let is_later = |ca: &&[u8]| after(latest).any(|later| later == *ca);
         let is_awaited = |ca: &&[u8]| {
             self.own_ca() == Some(ca_tag(ca)) && !is_introduced(ca) || self.given_cas.iter().any(|given| given == ca)
         };
         // The order counts: the last CA is the new CA, also for nodes that get this list with their certificates.
+        let is_later = |ca: &&[u8]| after(latest).any(|later| later == *ca);
         let (later, earlier): (Vec<_>, Vec<_>) = after(base).filter(is_awaited).partition(is_later);
         let others = cas.introduced.iter().map(Vec::as_slice).filter(|ca| *ca != base);
         let wanted: Vec<_> = std::iter::once(base).chain(earlier).chain(others).chain(later).collect();
