@@ -61,14 +61,16 @@ impl World {
         what: impl FnOnce(&Self) -> String,
     ) {
         let (observer, other, topic) = key;
-        let repair_us = match topic {
-            Topic::Metadata => REPAIR_US,
-            // If generations do not tell which node came last, the new node has to stay for this time.
-            Topic::Predecessor => 2 * micros(self.cluster.config().unresponsive_timeout) + REAP_US,
-            _ => 0,
-        };
-        let due_us =
-            self.wrong_since(key, is_right).and_then(|since_us| look.due_us(observer, other, since_us + repair_us));
+        let repaired_us = self.wrong_since(key, is_right).map(|since_us| match topic {
+            Topic::Metadata => since_us + REPAIR_US,
+            // If generations do not tell which node came last, the observer has to see the new node stay for this time.
+            Topic::Predecessor => {
+                let connected_us = look.connected.get(&(observer, other)).copied().unwrap_or_default();
+                since_us.max(connected_us) + 2 * micros(self.cluster.config().unresponsive_timeout) + REAP_US
+            }
+            _ => since_us,
+        });
+        let due_us = repaired_us.and_then(|repaired_us| look.due_us(observer, other, repaired_us));
         self.promise(Rule::Calm, due_us.is_none_or(|due_us| self.now_us() < due_us), what);
     }
 
