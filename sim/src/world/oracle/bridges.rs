@@ -23,14 +23,19 @@ impl World {
 
     /// A host in a third region that has reached both ends of a broken link for a while. All three hosts are healthy members.
     fn bridge(&self, one: HostId, other: HostId) -> Option<HostId> {
-        let is_sound = |host| self.is_healthy(host) && !self.oracle.specs.is_removed(self.node_id(host));
+        let is_sound =
+            |host| self.is_healthy(host) && !self.is_cloned(host) && !self.oracle.specs.is_removed(self.node_id(host));
         let is_far = |from, to| self.net.base_us(from, to) >= FAR_US;
         let is_broken = is_far(one, other) && !self.net.is_open(one, other, false);
         if !is_broken || !is_sound(one) || !is_sound(other) || self.net.loss_ppm() > LOSS_PPM_MAX {
             return None;
         }
         let since_us = self.now_us().saturating_sub(RECOVERY_US);
-        let reaches = |bridge, end| is_far(bridge, end) && self.net.is_sound_since(bridge, end, since_us);
+        let reaches = |bridge, end| {
+            is_far(bridge, end)
+                && self.net.is_sound_since(bridge, end, since_us)
+                && self.can_meet_since(bridge, end, since_us)
+        };
         self.running().find(|bridge| is_sound(*bridge) && reaches(*bridge, one) && reaches(*bridge, other))
     }
 }
