@@ -96,7 +96,13 @@ impl World {
             let known = self.promises.contents.get(&table);
             known.is_some_and(|(content, since_us)| *content == oracle.content(table) && *since_us <= written_us)
         };
-        let is_there = self.status(observer, owner).is_some_and(Status::is_up)
+        // New nodes can be joined among themselves. The tables of a member that they find later need their time.
+        let joined_us = self.promises.joined_us.get(&(observer, self.host(observer).process()));
+        let listed_us = self.promises.listed_us.get(&(observer, self.host(owner).member()));
+        let is_found_late =
+            joined_us.zip(listed_us).is_some_and(|(joined_us, listed_us)| *listed_us > written_us.max(*joined_us));
+        let is_there = !is_found_late
+            && self.status(observer, owner).is_some_and(Status::is_up)
             && self.quiet_since(owner).is_some_and(|since_us| since_us <= written_us)
             && oracle.is_attached(index, network);
 

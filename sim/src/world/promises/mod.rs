@@ -85,6 +85,8 @@ pub(super) struct Promises {
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,
     /// When each observer has begun to list each member.
     listed_us: BTreeMap<(HostId, usize), u64>,
+    /// When the present process of each host has first told its programs that it is joined.
+    joined_us: BTreeMap<(HostId, u64), u64>,
     /// When each observer has last seen a suspect refute.
     refuted_us: BTreeMap<(HostId, usize), u64>,
     attaches: attaches::Attaches,

@@ -66,6 +66,10 @@ impl World {
             return;
         }
         self.reach_by_view(view);
+        if view.is_joined {
+            let (process, now_us) = (self.host(host).process(), self.now_us());
+            self.promises.joined_us.entry((host, process)).or_insert(now_us);
+        }
         let (started_us, deadlines) = (self.host(host).started_us(), self.deadlines());
         let calm_us = started_us.saturating_sub(deadlines.settle_us);
         let is_calm = self.net.is_lossless()
