@@ -22,7 +22,7 @@ use super::services::id_of;
 use crate::scenario::service_workload::ServiceKind;
 use crate::scenario::write_workload::{self, ATTACHMENTS, scope_number};
 
-/// No datagram or RPC is under way longer than this, in microseconds.
+/// No datagram or RPC is under way longer than this after it has left its host, in microseconds.
 const FLIGHT_US: u64 = 12_000_000;
 /// The same while only processes stand still: a node that wakes drops what has waited for 3 s.
 const SWIFT_FLIGHT_US: u64 = 4_000_000;
@@ -386,7 +386,9 @@ impl World {
         let is_held = self.running().any(|other| other != observer && has_it(other));
         let since_us =
             self.now_us().saturating_sub(if self.is_all_swift(FLIGHT_US) { SWIFT_FLIGHT_US } else { FLIGHT_US });
-        let was_held = self.oracle.endpoints.was_held_since(table, lifetime.clone(), since_us);
+        let queued_us = self.hosts().map(|host| self.host(host).queued_us(since_us)).max().unwrap_or_default();
+        let was_held =
+            self.oracle.endpoints.was_held_since(table, lifetime.clone(), since_us.saturating_sub(queued_us));
         let knew_deletion = self.oracle.view(observer).endpoints().version(table) >= lifetime.end;
         let is_resurrected = knew_deletion || !is_held && !was_held;
         self.checks.resurrected(observer, is_resurrected.then_some(lifetime.end), table, held);

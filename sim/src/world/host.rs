@@ -229,6 +229,9 @@ impl InputQueue {
 struct Uplink {
     /// Bandwidth limit; none: unlimited.
     bytes_per_s: Option<u64>,
+    /// The longest time that a datagram has waited for that limit.
+    queued_max_us: u64,
+    /// When the last datagram behind the limit leaves.
     free_us: u64,
     /// The same for the bandwidth of a world with costs, in nanoseconds.
     free_ns: u64,
@@ -912,7 +915,13 @@ impl Host {
         uplink.recent_bytes += wire_bytes;
         let Some(rate) = uplink.bytes_per_s else { return (now_us, false) };
         uplink.free_us = now_us.max(uplink.free_us) + wire_bytes * 1_000_000 / rate.max(1);
+        uplink.queued_max_us = uplink.queued_max_us.max(uplink.free_us - now_us);
         (uplink.free_us, true)
+    }
+
+    /// How long a datagram that has left after `since_us` may have waited for a bandwidth limit.
+    pub(super) const fn queued_us(&self, since_us: u64) -> u64 {
+        if self.uplink.free_us > since_us { self.uplink.queued_max_us } else { 0 }
     }
 
     /// Sends bytes that take so long, after the earlier work and the earlier bytes. Returns when they have left.
