@@ -439,7 +439,7 @@ impl Spec {
                 Err(_) => core.stats.count_spec_refused(SpecRefused::Malformed),
             }
         }
-        let (mut left, mut steps) = (STORED_AGAIN_MAX, Vec::new());
+        let (mut left, mut steps, mut void) = (STORED_AGAIN_MAX, Vec::new(), BTreeSet::new());
         for group in [cas, roles, registers] {
             // The steps are loaded again with the roles. Without the roles, the void step of a demoted manager has replaced earlier steps.
             let mut held = std::mem::take(&mut steps);
@@ -461,8 +461,12 @@ impl Spec {
                 held.push(stored);
             }
             if !held.is_empty() {
-                self.store.load(held);
+                void.extend(self.store.load(held));
             }
+        }
+        // The last process has ended before it could delete them.
+        for slot in void.iter().filter(|slot| self.store.in_slot(slot).is_none()) {
+            core.effect(Effect::DeleteSpec { slot: slot_hash(slot), deleted_at: None });
         }
         self.store.load_collected(collected);
         self.follow_cas();

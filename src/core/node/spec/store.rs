@@ -495,12 +495,14 @@ impl SpecStore {
         outcome
     }
 
-    /// Stores entries from the disk. The permissions are computed only once for all of them.
-    pub(in crate::node) fn load(&mut self, entries: Vec<StoredSpec>) {
+    /// Stores entries from the disk. The permissions are computed only once for all of them. Returns the slots of void entries.
+    pub(in crate::node) fn load(&mut self, entries: Vec<StoredSpec>) -> Vec<Slot> {
         for new in entries {
             self.put(new.spec.slot(), new);
         }
-        self.recompute_permissions(&mut Outcome::default());
+        let mut outcome = Outcome::default();
+        self.recompute_permissions(&mut outcome);
+        outcome.removed.into_iter().map(|(slot, _)| slot).collect()
     }
 
     /// Replaces a stored entry by the same one with another signature.
