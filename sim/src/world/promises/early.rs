@@ -59,6 +59,9 @@ impl World {
             Status::Down | Status::Left => *self.promises.given_up_us.entry(key).or_insert(now_us) == now_us,
         };
         // Generation 0: the row comes from the disk of the observer.
+        if !new.status.is_up() && (is_first || identity.generation == 0) {
+            self.promises.losses_us.insert((member, now_us));
+        }
         let is_news = is_first && identity.generation > 0 && old.is_none_or(|old| old.status != new.status);
         let Some(subject) = self.host_of(identity).filter(|_| is_news) else { return };
         if new.status == Status::Suspect {
@@ -81,7 +84,7 @@ impl World {
     /// Whether some node has given up the daemon on `host` since that time.
     pub(in crate::world) fn was_given_up_since(&self, host: HostId, since_us: u64) -> bool {
         let member = self.host(host).member();
-        self.promises.given_up_us.range((member, 0)..=(member, u64::MAX)).any(|(_, at_us)| *at_us >= since_us)
+        self.promises.losses_us.range((member, since_us)..=(member, u64::MAX)).next().is_some()
     }
 
     /// The faults that may have kept the answers of `subject` from `observer` without a break until now, the latest first.

@@ -75,6 +75,8 @@ pub(super) struct Promises {
     owed: BTreeMap<(HostId, TableId), (Version, u64)>,
     /// When any node has first listed an identity as down or as left.
     given_up_us: BTreeMap<(usize, u64), u64>,
+    /// The same times by member, and each further time at which a node has listed a member from its disk as down.
+    losses_us: BTreeSet<(usize, u64)>,
     /// The identities that any node has listed as suspect.
     suspected: BTreeSet<(usize, u64)>,
     /// The identities that the present process of each host has listed as down or as left.

@@ -128,7 +128,7 @@ impl World {
         };
         let was_down = self
             .promises
-            .given_up_us
+            .losses_us
             .range((member, 0)..=(member, u64::MAX))
             .any(|(_, at_us)| *at_us + RPC_US > written_us || was_away(*at_us));
         let is_up =
