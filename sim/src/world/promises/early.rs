@@ -238,7 +238,16 @@ impl World {
                 let first_us = of_member.map(|(_, us)| *us).min();
                 // Ages travel in whole seconds.
                 let latest_us = self.now_us() + 1_000 * steps_ms.sum::<u64>() + 2_000_000;
-                first_us.is_some_and(|first_us| first_us + micros(retention) <= latest_us)
+                // A node that knows a member from its disk asks whether the others have forgotten it. Then the time counts from the
+                // member's last signature.
+                let is_unknown = |other: HostId| {
+                    other != observer
+                        && self.host(other).member() != member
+                        && self.oracle.view(other).get(member).is_none()
+                };
+                let may_have_asked = self.host(observer).process() > 1 && self.running().any(is_unknown);
+                let unsigned_us = if may_have_asked { micros(config.session_key_ttl) } else { 0 };
+                first_us.is_some_and(|first_us| first_us.saturating_sub(unsigned_us) + micros(retention) <= latest_us)
             }
         };
         let subject = self.oracle.members.host(member).unwrap_or(observer);
