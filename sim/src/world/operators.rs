@@ -207,10 +207,10 @@ impl World {
     /// Whether `host` has this spec or a later one, or may have dropped it.
     pub(super) fn holds(&self, host: HostId, spec: &SpecEntry) -> bool {
         let held = self.node(host).and_then(|node| node.spec(&spec.key()));
-        held.is_some_and(|held| held.timestamp >= spec.timestamp || spec.key().field == SpecField::Removed)
+        held.as_ref().is_some_and(|held| held.timestamp >= spec.timestamp || spec.key().field == SpecField::Removed)
             || self.oracle.specs.may_be_dropped(spec)
             || self.has_collected(host, spec)
-            || self.changed_at(host, &spec.key()) > Some(spec.timestamp.at)
+            || held.is_none() && self.changed_at(host, &spec.key()) >= Some(spec.timestamp.at)
     }
 
     /// Whether the node on `host` does not need this deletion: it has no value that was deleted.

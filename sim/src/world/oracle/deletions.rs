@@ -101,13 +101,18 @@ impl World {
         self.node(host)?.spec_changed_at(key)
     }
 
-    /// The keys about which `hosts` cannot agree: a worker remembers a collected deletion that no manager knows.
+    /// The keys about which `hosts` cannot agree: a worker remembers a collected deletion that no manager knows. Or a node has
+    /// collected a deletion before it could hear of a value with the same time, which wins by its signer (docs/limits.md).
     pub(in crate::world) fn disputed_keys(&self, hosts: &[HostId]) -> BTreeSet<SpecKey> {
         let is_disputed = |key: &SpecKey| {
             let managers = hosts.iter().filter(|host| self.host(**host).role() == Role::Manager);
             let known = managers.filter_map(|host| self.changed_at(*host, key)).max();
-            let mut without_entry = hosts.iter().filter(|host| self.oracle.view(**host).spec(key).is_none());
-            without_entry.any(|host| self.changed_at(*host, key) > known)
+            let without_entry = hosts.iter().filter(|host| self.oracle.view(**host).spec(key).is_none());
+            let is_tied = |at: Option<Hlc>| {
+                let mut shown = hosts.iter().filter_map(|host| self.oracle.view(*host).spec(key));
+                shown.any(|shown| !shown.spec.is_deletion() && Some(shown.spec.timestamp.at) == at)
+            };
+            without_entry.map(|host| self.changed_at(*host, key)).any(|at| at > known || is_tied(at))
         };
         let deletions =
             self.oracle.specs.all().iter().map(|accepted| accepted.spec()).filter(|spec| spec.is_deletion());
