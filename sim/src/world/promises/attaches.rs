@@ -13,7 +13,7 @@ use super::calm::{Harm, Look};
 use super::deadlines::RPC_US;
 use crate::checks::Rule;
 use crate::scenario::plan::{Disk, What};
-use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
+use crate::scenario::write_workload::{ATTACHMENTS, network_id, scope_number};
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::oracle::observed_endpoints::TableId;
@@ -62,6 +62,12 @@ impl World {
                 )
             });
         }
+    }
+
+    /// Whether the present process of `host` has attached to a network, and has not called its tables complete yet.
+    pub(super) fn awaits_network(&self, host: HostId, network: u8) -> bool {
+        let begun_us = self.promises.attaches.begun_us.get(&(host, network_id(network)));
+        begun_us.is_some_and(|begun_us| *begun_us >= self.host(host).started_us())
     }
 
     /// Whether a detach of `owner` may still have been on its way at that time. A node that gets it late drops the owner's next table, and

@@ -81,7 +81,7 @@ pub(super) struct Promises {
     suspected: BTreeSet<(usize, u64)>,
     /// The identities that the present process of each host has listed as down or as left.
     buried: BTreeSet<(HostId, u64, usize, u64)>,
-    /// The content of each table at its owner, and since when.
+    /// The content of each table at its owner, and since when all nodes with complete tables have it.
     contents: BTreeMap<TableId, ((u64, u32), u64)>,
     /// The entry that the entry in force has replaced, by host, process and key.
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,

@@ -25,8 +25,9 @@ impl World {
             let owner = self.oracle.members.host(table.0 as usize);
             let joining = owner.filter(|owner| self.is_arriving(*owner, look));
             let unsent_us = joining.map_or(u64::MAX, |owner| self.host(owner).started_us());
+            let has_spread = !self.running().any(|host| self.vouches_without(host, table));
             let known = self.promises.contents.entry(table).or_insert((content, now_us));
-            *known = if known.0 == content && known.1 < unsent_us { *known } else { (content, now_us) };
+            *known = if known.0 == content && known.1 < unsent_us && has_spread { *known } else { (content, now_us) };
         }
         for host in self.hosts() {
             if look.quiet.contains_key(&host) {
@@ -41,6 +42,16 @@ impl World {
                 format!("{host} has yielded its id, and does not say that it is isolated")
             });
         }
+    }
+
+    /// Whether `host` calls its tables complete, and lacks the present content of this table. A node that syncs with it cannot know better.
+    /// `data` judges how long that lasts.
+    fn vouches_without(&self, host: HostId, table: TableId) -> bool {
+        let (oracle, (_, scope)) = (&self.oracle.endpoints, table);
+        self.host(host).driver().is_some_and(|driver| driver.view().is_joined)
+            && self.oracle.view(host).endpoints().content(table) != oracle.content(table)
+            && (scope == ATTACHMENTS
+                || oracle.is_attached(self.owner(host), scope) && !self.awaits_network(host, scope))
     }
 
     /// Whether the tables of `owner` may still be on their way. It cannot send them before it has joined. And machines that start together can
