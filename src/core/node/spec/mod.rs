@@ -445,9 +445,11 @@ impl Spec {
             let mut held = std::mem::take(&mut steps);
             held.reserve(group.len());
             for (LoadedSpec { signed, is_verified }, entry) in group {
+                let slot = entry.slot();
                 let stored = match self.check_loaded(signed, is_verified, entry) {
                     Ok(stored) => stored,
                     Err(refused) => {
+                        void.extend((refused == SpecRefused::Stale).then_some(slot));
                         core.stats.count_spec_refused(refused);
                         continue;
                     }
@@ -464,7 +466,7 @@ impl Spec {
                 void.extend(self.store.load(held));
             }
         }
-        // The last process has ended before it could delete them.
+        // The last process has ended before it could delete them. Entries that this version cannot read or verify stay.
         for slot in void.iter().filter(|slot| self.store.in_slot(slot).is_none()) {
             core.effect(Effect::DeleteSpec { slot: slot_hash(slot), deleted_at: None });
         }
