@@ -41,7 +41,8 @@ impl World {
             self.promises.listed_us.insert((observer, member), now_us);
         }
         if !new.status.is_up() {
-            self.promises.buried.insert(grave);
+            // A removal may turn out to be void. `Rule::Removed` judges it.
+            self.promises.buried.extend((!matches!(cause, Cause::Spec(_))).then_some(grave));
         } else if old.is_none() && self.oracle.members.running(member).is_none() {
             let subject = self.oracle.members.host(member).unwrap_or(observer);
             self.promise(Rule::Early, !self.promises.buried.contains(&grave), |_| {
