@@ -117,6 +117,7 @@ impl Members {
         if parts.core.phase.is_member() && self.is_own_meta_old(&parts.core.config, now) {
             self.update_own_meta(parts.core, now, |_| {});
         }
+        self.return_if_held_down(parts, now);
         for (id, cause) in self.expired(parts.core, self.down_retention(parts), now) {
             if let Some(meta) = self.list.signed_meta(id) {
                 self.forgotten.add(meta);

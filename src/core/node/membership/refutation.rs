@@ -198,6 +198,14 @@ impl Members {
         self.generations.held_down.is_some_and(|at| now.mono - at <= WINDOW)
     }
 
+    /// Takes the generation that this node could not take when it was told. A member that has restarted since does not tell it again.
+    pub(super) fn return_if_held_down(&mut self, parts: &mut Parts<'_>, now: Now) {
+        if parts.core.phase.is_member() && self.is_held_down(now) && self.generations.is_reached {
+            let me = parts.core.me;
+            self.take_new_generation(parts, now, me, Reason::Return);
+        }
+    }
+
     /// Whether another process has written metadata under this node's id that members may hold to be newer than this node's own, or
     /// that gives a second address to its generation.
     pub(super) fn is_foreign(&self, theirs: &SignedMeta) -> bool {
