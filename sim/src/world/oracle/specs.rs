@@ -172,6 +172,8 @@ impl SpecOracle {
         let introduced = steps.clone().filter(|(_, is_own)| *is_own).map(|(timestamp, _)| timestamp).min();
         introduced.is_some_and(|introduced| self.demotions.contains_key(&introduced.signer))
             || steps.clone().any(|(timestamp, is_own)| !is_own && Some(timestamp) > introduced)
+            // A manager that has never had the introduction may have an earlier clock.
+            || steps.skip_while(|(_, is_own)| !is_own).any(|(_, is_own)| !is_own)
     }
 
     // ---- entries -------------------------------------------------------------------------------------------------
