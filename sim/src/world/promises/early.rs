@@ -119,6 +119,17 @@ impl World {
         self.host(host).identity().is_some_and(|identity| identity.addr != self.addr(host))
     }
 
+    /// Whether `host` lists a far member as up that has stopped just after it was listed. Without a measured distance, the refusal of its
+    /// machine comes too late for a probe.
+    pub(super) fn may_miss_refusals(&self, host: HostId) -> bool {
+        self.hosts().filter(|other| !self.is_running(*other)).any(|other| {
+            let listed_us = self.promises.listed_us.get(&(host, self.host(other).member()));
+            self.status(host, other).is_some_and(Status::is_up)
+                && self.net.base_us(host, other) > self.net.base_us(host, host)
+                && listed_us.is_some_and(|listed_us| self.turnover_us(other) < listed_us + self.deadlines().suspect_us)
+        })
+    }
+
     fn judge_suspicion(&mut self, observer: HostId, subject: HostId) {
         let rtt_max_us = 2 * self.net.base_us(observer, subject) * (100 + self.net.network().jitter_percent) / 100;
         let listed_us =
@@ -208,6 +219,7 @@ impl World {
         };
         let has_reason = self.promises.calm.disturbances.iter().any(is_reason)
             || self.hosts().any(is_stray)
+            || self.may_miss_refusals(host)
             || !self.net.is_lossless()
             || self.oracle.members.count() > self.hosts.count();
         self.promise(Rule::Early, has_reason, |_| {

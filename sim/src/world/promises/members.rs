@@ -246,7 +246,9 @@ impl World {
         });
         let may_be_isolated = has_had_silence || failure != Failure::Killed || row.identity.addr != self.addr(subject);
         let view = self.host(observer).driver().map(Driver::view);
-        let is_isolated = view.is_some_and(|view| view.is_isolated && (may_be_isolated || !view.is_joined));
+        let is_isolated = view.is_some_and(|view| {
+            view.is_isolated && (may_be_isolated || !view.is_joined || self.may_miss_refusals(observer))
+        });
         let is_any_sick = self
             .disturbances(Harm::Silence)
             .any(|fault| fault.to_us.is_none() && fault.fault.hosts != [subject.index()]);
