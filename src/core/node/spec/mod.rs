@@ -507,6 +507,9 @@ impl Spec {
         self.replaced.note(hash, self.store.in_slot(&slot));
         let mut outcome = self.store.insert(held);
         self.undo_void_entries(core, now, &mut outcome);
+        if outcome.changes.iter().any(lifts_refusals) {
+            self.compare_again(0);
+        }
         if !core.config.has(Mutant::SkipStore) {
             self.store_entry(core, hash, signed);
         }
@@ -569,6 +572,12 @@ impl Spec {
     fn compare_again(&mut self, slot: u64) {
         self.emptied = Some(self.emptied.map_or(slot, |first| first.min(slot)));
     }
+}
+
+/// Whether a removal or a step of a rotation has turned out to be void. While it was in force, entries in any slot may have been refused as stale.
+fn lifts_refusals(EntryChange { key, old, new }: &EntryChange) -> bool {
+    let timestamp = |entry: &Option<Arc<SpecEntry>>| entry.as_ref().map(|entry| entry.timestamp);
+    matches!(key.field, SpecField::Removed | SpecField::Ca) && timestamp(new) < timestamp(old)
 }
 
 /// Tells listeners that another entry is in force for a key. Returns the cause.
