@@ -135,7 +135,10 @@ impl World {
         let listed_us =
             self.promises.listed_us.get(&(observer, self.host(subject).member())).copied().unwrap_or_default();
         let is_new = listed_us.max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
+        // A node that joins spares its link, and answers only the first of several pings. One lost packet can then fail a probe.
+        let is_sparing = self.node(subject).is_some_and(|node| !node.is_joined());
         let has_reason = self.host(subject).identity().is_none()
+            || is_sparing && !self.net.is_lossless()
             || self.has_moved(subject)
             || is_new && rtt_max_us > UNMEASURED_RTT_US
             || self.is_estranged(observer, subject)
