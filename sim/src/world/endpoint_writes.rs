@@ -346,7 +346,7 @@ impl World {
         }
     }
 
-    fn version_at(&self, host: HostId, table: TableId) -> Option<Version> {
+    pub(super) fn version_at(&self, host: HostId, table: TableId) -> Option<Version> {
         let (id, scope) = (self.id_of(table.0)?, write_workload::scope(table.1));
         self.node(host).map(|node| node.endpoints().version(scope, id))
     }

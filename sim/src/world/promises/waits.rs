@@ -77,8 +77,8 @@ struct Report {
 pub(super) struct Waits {
     open: Vec<Wait>,
     reports: BTreeMap<HostId, Report>,
-    /// The tables that have changed since the last report on each host, with the version before the first of these changes.
-    unapplied: BTreeMap<(HostId, TableId), Version>,
+    /// The tables that have changed since the last report on each host, with the versions before and after the first of these changes.
+    unapplied: BTreeMap<(HostId, TableId), (Version, Version)>,
 }
 
 impl World {
@@ -130,7 +130,8 @@ impl World {
     pub(in crate::world) fn note_unapplied(&mut self, host: HostId, table: TableId) {
         if self.report_of(host).is_some_and(|report| report.revision.is_some()) {
             let before = self.oracle.view(host).endpoints().version(table);
-            self.promises.waits.unapplied.entry((host, table)).or_insert(before);
+            let after = self.version_at(host, table).unwrap_or_default();
+            self.promises.waits.unapplied.entry((host, table)).or_insert((before, after));
         }
     }
 
@@ -221,8 +222,9 @@ impl World {
                         || self.row(host, wait.by.host).is_some_and(|row| row.status != Status::Left));
                 // A node may fetch several versions at once. If their changes cancel out, there is nothing to apply.
                 let table = (self.owner(wait.by.host), scope_number(version.scope));
-                let applied = self.promises.waits.unapplied.get(&(host, table));
-                let is_unapplied = applied.is_some_and(|applied| *applied < version.version)
+                let first = self.promises.waits.unapplied.get(&(host, table));
+                let is_unapplied = first
+                    .is_some_and(|(before, after)| *before < version.version && *after <= version.version)
                     && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
                 let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
                 let was_dropped = !is_held && self.may_detach_late(wait.by.host, version.scope, *written_us);
