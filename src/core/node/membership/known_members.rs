@@ -71,7 +71,12 @@ impl Members {
             let down_since_ms = (member.status == Status::Down).then_some(member.since_ms);
             Some(KnownMember { meta, down_since_ms })
         });
-        let mut known: Vec<_> = listed.chain(self.not_heard_of(core, spec).cloned()).collect();
+        // The next start must not conclude that they were up beside the present processes of the listed members.
+        let missed_ms = core.is_complete.then_some(self.started_ms);
+        let unheard = self
+            .not_heard_of(core, spec)
+            .map(|member| KnownMember { down_since_ms: member.down_since_ms.or(missed_ms), ..member.clone() });
+        let mut known: Vec<_> = listed.chain(unheard).collect();
         known.sort_by_key(KnownMember::id);
         known.truncate(KNOWN_MAX);
         known
