@@ -131,7 +131,10 @@ impl World {
         // Syncs are a second apart at least.
         let answers_max = nodes * COUNTED_US / 1_000_000;
         let may_announce_key = self.now_us() >= micros(config.session_key_ttl) * 3 / 4;
-        let is_little = (news <= nodes || may_announce_key) && datagrams <= datagrams_max && answers <= answers_max;
+        // A node may ask whether a member that is down has left, and gets an answer.
+        let may_ask = |host: &HostId| self.oracle.view(*host).iter().any(|(_, row)| row.status == Status::Down);
+        let news_max = nodes.max(2 * self.running().filter(may_ask).count() as u64);
+        let is_little = (news <= news_max || may_announce_key) && datagrams <= datagrams_max && answers <= answers_max;
         // An isolated node goes on calling all members that it lists.
         let is_any_isolated =
             self.running().filter_map(|host| self.host(host).driver()).any(|driver| driver.view().is_isolated);
