@@ -235,7 +235,8 @@ impl World {
                         || next == CaPhase::Only && is_calm && self.host(*member).stored_specs().any(is_old)
                 },
             );
-        self.promise(Rule::Told, behind.is_none(), |_| {
+        // The members do not wait for a removed manager, and may be a rotation ahead of its list. Its steps are void.
+        self.promise(Rule::Told, behind.is_none() || self.oracle.specs.is_removed(self.node_id(host)), |_| {
             format!(
                 "{host} is told that all members are ready for the step {}, but {} is not",
                 next.word(),
