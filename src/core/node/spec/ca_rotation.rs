@@ -21,7 +21,7 @@ use crate::node::time::Now;
 use crate::node::timer_table::Alarm;
 use crate::record::spec::{CaPhase, CaStep, SpecEntry, SpecField, SpecKey, SpecValue, Subject};
 use crate::record::{NodeId, NodeMeta, Role, Status};
-use crate::wire::certificate::{Anchors, Certified, Credential, CredentialError, ca_tag};
+use crate::wire::certificate::{Anchors, Certified, Credential, ca_tag};
 use crate::wire::signed_spec::{Proof, SignedSpec, SpecVersion, is_ca_slot, slot_hash};
 
 /// Spec entries signed again without a pause: each costs some 20 µs.
@@ -98,34 +98,27 @@ impl Spec {
     /// # Errors
     /// [`SpecRefused`]: it is forged, or re-signed by a member that may not do so.
     pub(super) fn verify(&self, signed: &SignedSpec, entry: &SpecEntry) -> Result<(Certified, u32), SpecRefused> {
+        let proof = signed.verify(self.cluster, &self.anchors, entry.timestamp.signer);
+        let Proof { certified, ca, re_signed_by } = proof.map_err(|_| SpecRefused::Forged)?;
         // Until a new CA is the only one, it comes after the one that it replaces.
-        let is_new_ca = |ca| self.anchors.rank(ca) > Some(0);
-        self.check_signer(signed.verify(self.cluster, &self.anchors, entry.timestamp.signer), entry, is_new_ca)
+        let is_new_ca = self.anchors.rank(ca) > Some(0);
+        match re_signed_by {
+            Some(by) if !self.store.accepts_new_signer(by, is_new_ca, entry.timestamp) => Err(SpecRefused::NotEntitled),
+            _ => Ok((certified, ca)),
+        }
     }
 
-    /// [`Spec::verify`] for an entry whose signature this node has verified before it stored the entry.
+    /// [`Spec::verify`] for an entry that this node has verified before it stored the entry.
+    ///
+    /// The right to re-sign is not judged again. A manager may re-sign valid entries before it hears of its demotion, and the disk has no
+    /// other copy of them.
     pub(super) fn verify_stored(
         &self,
         signed: &SignedSpec,
         entry: &SpecEntry,
     ) -> Result<(Certified, u32), SpecRefused> {
-        // The CA was new then. The disk may lack the step that has made it the only CA since.
-        self.check_signer(signed.proof(&self.anchors, entry.timestamp.signer), entry, |_| true)
-    }
-
-    fn check_signer(
-        &self,
-        proof: Result<Proof, CredentialError>,
-        entry: &SpecEntry,
-        is_new_ca: impl Fn(u32) -> bool,
-    ) -> Result<(Certified, u32), SpecRefused> {
-        let Proof { certified, ca, re_signed_by } = proof.map_err(|_| SpecRefused::Forged)?;
-        match re_signed_by {
-            Some(by) if !self.store.accepts_new_signer(by, is_new_ca(ca), entry.timestamp) => {
-                Err(SpecRefused::NotEntitled)
-            }
-            _ => Ok((certified, ca)),
-        }
+        let proof = signed.proof(&self.anchors, entry.timestamp.signer).map_err(|_| SpecRefused::Forged)?;
+        Ok((proof.certified, proof.ca))
     }
 
     /// A stored entry with the signature of `signed`, if that is of a later CA.
