@@ -329,8 +329,10 @@ impl World {
 
     /// After an input: each table of the node on `host` must equal what its owner wrote at that version.
     pub(super) fn follow_tables(&mut self, host: HostId) {
-        let Some(applied) = self.node(host).map(|node| node.stats().deltas_applied) else { return };
-        let changes = self.oracle.view_mut(host).endpoints_mut().take_changes(applied);
+        let Some(node) = self.node(host) else { return };
+        let (applied, has_pending) = (node.stats().deltas_applied, node.endpoints().pending() > 0);
+        let shown = self.oracle.view_mut(host).endpoints_mut();
+        let (changes, had_pending) = (shown.take_changes(applied), shown.replace_pending(has_pending));
         let Some((mut tables, appeared)) = changes else { return };
         self.end_pending_marks(host);
         tables.extend(self.oracle.endpoints.pending_for(host));
@@ -342,7 +344,7 @@ impl World {
             self.check_table(host, *table);
         }
         for (table, key) in appeared {
-            self.check_not_resurrected(host, table, &key);
+            self.check_not_resurrected(host, table, &key, had_pending);
         }
     }
 
@@ -371,7 +373,8 @@ impl World {
     }
 
     /// A record has appeared at `observer`. If it was deleted, another node must still have had it recently.
-    fn check_not_resurrected(&mut self, observer: HostId, table: TableId, key: &RecordKey) {
+    /// With `had_pending`, the record may have waited at `observer` for an earlier version, so a node with such a version is enough.
+    fn check_not_resurrected(&mut self, observer: HostId, table: TableId, key: &RecordKey, had_pending: bool) {
         // A slow process reads old input, and cannot know of the deletion.
         let slow_us = self.host(observer).slow_us();
         let has_backlog = slow_us > 0 && self.now_us() < slow_us + BACKLOG_US;
@@ -382,6 +385,7 @@ impl World {
         let Some(lifetime) = self.oracle.endpoints.deleted(table, key, held) else {
             return self.checks.resurrected(observer, None, table, held);
         };
+        let lifetime = if had_pending { Version::NONE..lifetime.end } else { lifetime };
         let has_it = |host| self.version_at(host, table).is_some_and(|version| lifetime.contains(&version));
         let is_held = self.running().any(|other| other != observer && has_it(other));
         let since_us =

@@ -49,6 +49,8 @@ pub(crate) struct ObservedEndpoints {
     changes: Changes,
     /// Deltas that the node had applied after the previous input.
     deltas_applied: u64,
+    /// Whether deltas waited for their predecessors after the previous input.
+    has_pending: bool,
     lives: Lives,
 }
 
@@ -130,6 +132,11 @@ impl ObservedEndpoints {
         for table in tables {
             self.set_version(table, version(table));
         }
+    }
+
+    /// Notes whether deltas wait for their predecessors. Returns the same of the last call.
+    pub(crate) const fn replace_pending(&mut self, has_pending: bool) -> bool {
+        std::mem::replace(&mut self.has_pending, has_pending)
     }
 
     /// What changed since the last call; none: nothing, and no delta was applied.
