@@ -54,6 +54,9 @@ impl World {
             let held_us = if old.is_some_and(|old| old.swim.identity != identity) { 1_000_000 } else { 0 };
             self.promises.refuted_us.insert((observer, member), now_us.saturating_sub(held_us));
         }
+        if new.status.is_up() && old.is_some_and(|old| old.status == Status::Down) {
+            self.promises.returned_us.insert((observer, member), now_us);
+        }
         let is_first = match new.status {
             Status::Ready => false,
             Status::Suspect => self.promises.suspected.insert(key) || cause == Cause::ProbeTimeout,

@@ -8,7 +8,7 @@ use gossipd_core::traffic::Offer;
 
 use super::Topic;
 use super::calm::{Harm, Look};
-use super::deadlines::REAP_US;
+use super::deadlines::{REAP_US, RPC_US};
 use crate::checks::Rule;
 use crate::report::units::span;
 use crate::scenario::plan::What;
@@ -19,6 +19,9 @@ use crate::world::rare_states::Rare;
 
 /// Gossip of metadata can miss a node. Then two digests in a row differ, a second apart, and lead to a sync.
 const REPAIR_US: u64 = 3_000_000;
+/// A node believes the same member again that it is down after this time for each third node, and after a minute at most.
+const DISBELIEF_SHARE_US: u64 = 8_000_000;
+const DISBELIEF_MAX_US: u64 = 60_000_000;
 
 /// How a host has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +65,7 @@ impl World {
     ) {
         let (observer, other, topic) = key;
         let repaired_us = self.wrong_since(key, is_right).map(|since_us| match topic {
+            Topic::Status => self.believed_us(observer, other).map_or(since_us, |us| since_us.max(us + RPC_US)),
             Topic::Metadata => since_us + REPAIR_US,
             // If generations do not tell which node came last, the observer has to see the new node stay for this time.
             Topic::Predecessor => {
@@ -72,6 +76,15 @@ impl World {
         });
         let due_us = repaired_us.and_then(|repaired_us| look.due_us(observer, other, repaired_us));
         self.promise(Rule::Calm, due_us.is_none_or(|due_us| self.now_us() < due_us), what);
+    }
+
+    /// If `observer` alone lists `subject` as down, and not for the first time: when `subject` believes that (`docs/failure-detection.md`).
+    fn believed_us(&self, observer: HostId, subject: HostId) -> Option<u64> {
+        let returned_us = self.promises.returned_us.get(&(observer, self.host(subject).member()))?;
+        let tellers = self.running().filter(|host| self.status(*host, subject) == Some(Status::Down));
+        let third_nodes = self.running_count().saturating_sub(2);
+        (third_nodes > 0 && tellers.eq([observer]))
+            .then(|| returned_us + (third_nodes * DISBELIEF_SHARE_US).min(DISBELIEF_MAX_US))
     }
 
     /// Connected nodes list each other as they are.

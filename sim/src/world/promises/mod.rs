@@ -91,6 +91,8 @@ pub(super) struct Promises {
     joined_us: BTreeMap<(HostId, u64), u64>,
     /// When each observer has last seen a suspect refute.
     refuted_us: BTreeMap<(HostId, usize), u64>,
+    /// When each observer has last seen a member return that was down.
+    returned_us: BTreeMap<(HostId, usize), u64>,
     attaches: attaches::Attaches,
     precedences: Vec<addresses::Precedence>,
     rest: Rest,
