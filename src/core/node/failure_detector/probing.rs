@@ -289,6 +289,10 @@ impl Detector {
             Step::AwaitProcess => {
                 probe.enter(Phase::Unresponsive);
                 probe.machine.tcp = Tcp::NotTried;
+                // The last connection may have begun before the other member was listed, without time for a far handshake.
+                if !members.trip(target).is_zero() && shares_address(members, target) {
+                    self.connect(core, members, target);
+                }
                 self.set_alarm(core, members, now, target, facts.times.process.saturating_sub(facts.age));
             }
             Step::Suspect => {
