@@ -128,7 +128,10 @@ test("the reference runs have their reference hashes", async context => {
   const files = readdirSync(join(root, "sim/scenarios")).map(name => readFileSync(join(root, "sim/scenarios", name), "utf8"));
   assert.equal(references.length, 16);
   for (const [, number, variant, trace] of references) {
-    const page = await visit(context, linkOf(files.find(text => text.includes(`number = "${number}"`)), { variant }));
+    // Only the catalogue has twins with the default profile. A user's file names its profile, and has no table with the bounds of a twin.
+    const original = files.find(text => text.includes(`number = "${number}"`));
+    const file = `profile = "patient"\n${original.replace(/^\[patient\]\n(.+\n)*/m, "")}`;
+    const page = await visit(context, linkOf(file, { variant: variant.replace(/-?patient$/, "") }));
     assert.equal(await traceAtTheEnd(page), trace, `${number}@${variant}`);
     await page.close();
   }
