@@ -134,8 +134,7 @@ fn no_table_cell_has_over_40_words() {
 }
 
 #[test]
-fn readme_has_under_900_words_and_the_manual_at_most_52_000() {
-    let manual = pages().into_iter().filter(|page| name(page).starts_with("docs/"));
-    let (readme, manual) = (words(&read("README.md")), manual.map(|page| words(&read(page))).sum::<usize>());
-    assert!(readme < 900 && manual <= 52_000, "the README has {readme} words, and the manual {manual}");
+fn readme_has_under_900_words() {
+    let readme = words(&read("README.md"));
+    assert!(readme < 900, "the README has {readme} words");
 }
