@@ -6,6 +6,7 @@ use axum::extract::State;
 use gossipd_client::api::{
     Member, Problem, ProblemKind, RemoveRequest, RemoveResponse, Specs, UpdateRequest, UpdateResponse, parse_time,
 };
+use gossipd_core::driver::rotates_with_demotion;
 use gossipd_core::node::{self as core_node, SpecChange};
 use gossipd_core::record::spec::{SpecValue, Subject};
 use gossipd_core::record::{NodeId, Role, Status};
@@ -147,8 +148,6 @@ async fn change_specs(membership: &Membership, changes: Vec<SpecChange>) -> Resu
 
 /// Demotes or removes a node with `changes`. If the node is a manager, its machine has had the CA's key, so a CA
 /// rotation starts with the same write to the disk. Returns whether it did.
-///
-/// A manager that demotes itself cannot start the rotation: it would know the new key too.
 async fn change_and_rotate_ca(
     membership: &Membership,
     node: &Member,
@@ -156,7 +155,7 @@ async fn change_and_rotate_ca(
     action: &str,
 ) -> Result<(Vec<SignedSpec>, bool), Problem> {
     let trust = &membership.trust;
-    let rotates_ca = node.role == Some(Role::Manager) && !node.is_self && trust.role() == Role::Manager;
+    let rotates_ca = rotates_with_demotion(trust.role(), node.role, node.is_self);
     let _held = trust.ca_change_lock.lock().await;
     if rotates_ca {
         let name = node.hostname.as_ref().filter(|name| name.len() <= NAME_BYTES_MAX);

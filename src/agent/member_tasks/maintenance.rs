@@ -59,7 +59,8 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
     let mut synced_managers = Vec::new();
     let mut specs = 0;
     let mut changes = 0;
-    let (mut is_ca_changing, mut followed) = (false, None);
+    let mut is_ca_changing = false;
+    let mut follower = ca_rotation::Follower::default();
     if let Err(error) = finish_interrupted_rotations(trust, core).await {
         tracing::error!(%error, "an interrupted rotation of a join token was not finished; rotate the token again");
     }
@@ -85,7 +86,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
             specs = core.progress().specs;
             synced_managers.clear();
         }
-        match ca_rotation::follow(trust, core, &mut followed).await {
+        match ca_rotation::follow(trust, core, &mut follower).await {
             Ok(is_changing) => is_ca_changing = is_changing,
             Err(error) => tracing::warn!(error, "this node cannot follow the CA rotation yet"),
         }

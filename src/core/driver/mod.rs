@@ -5,6 +5,7 @@
 //! | `view` | whether programs can trust the lists |
 //! | `write_queue`, `generation` | the order of storing, applying and sending, with a disk that is slow, full or gone |
 //! | `boot`, `checks`, `leases` | the life of own endpoints |
+//! | `ca_rotation` | the next step of a CA rotation. The caller has the keys, so it asks [`Rotation`] itself |
 //!
 //! # How to drive it
 //! Pass inputs to the driver, or to [`Driver::node_mut`] if the driver has no method for them. Then carry out all that
@@ -18,6 +19,7 @@
 
 mod actions;
 mod boot;
+mod ca_rotation;
 mod checks;
 mod generation;
 mod leases;
@@ -32,6 +34,7 @@ use std::time::Duration;
 
 pub use self::actions::{Action, Batch, InSlot, Notice, Outgoing, Requesters, StoreError};
 pub use self::boot::Boot;
+pub use self::ca_rotation::{OwnCertificates, Rotation, RotationStep, phase_change, rotates_with_demotion};
 pub use self::checks::CheckResults;
 use self::generation::{GenerationGate, Opened};
 use self::leases::Leases;

@@ -6,7 +6,7 @@
 //!
 //! While the CA changes, a member with a certificate of the new one *re-signs* stored entries: managers all entries,
 //! workers their own. A member announces its new certificate only when it has all values under the new CA: it could neither load nor pass on
-//! the others once the old CA is dropped. Not here: keys and certificates, and who makes the next step (`agent::security`).
+//! the others once the old CA is dropped. Not here: keys and certificates (`agent::security`), and who makes the next step (`driver::ca_rotation`).
 
 use std::sync::Arc;
 use std::time::Duration;
