@@ -137,16 +137,3 @@ fn services_can_exchange_their_host_ports() {
         assert_no_failure(&first, "canary").await;
     });
 }
-
-#[test]
-fn beside_an_agent_that_ignores_host_ports_a_task_fails_at_a_port_in_use() {
-    tell([2, 1], async |world, first| {
-        world.set_agents(1, 7);
-        for name in ["canary", "canary2"] {
-            first.deploy(&on(0, with_port(443, spec(name, 1, 1)))).await.unwrap();
-            wait(2).await;
-        }
-        let tasks = first.ps("canary2").await;
-        assert!(tasks.contains(&"failed: port 443/tcp of this node is used by service canary".to_owned()), "{tasks:?}");
-    });
-}

@@ -96,7 +96,6 @@ pub(crate) use self::fill::Assigned;
 pub(crate) use self::history::{History, history};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts, VolumeAccess};
-pub(crate) use self::ports::are_ports_planned;
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::runs::past;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};

@@ -1,20 +1,10 @@
 //! The planner's rule 17: a host port of a node belongs to one service at a time.
 
-use std::collections::BTreeMap;
-
 use gossipd::record::NodeId;
 
-use super::{Node, Planner, Service, Task, View};
+use super::{Planner, Service, Task, View};
 use crate::model::net::PublishedPort;
 use crate::model::service::Mode;
-
-/// The first agent that records the host ports of its tasks, and plans by them.
-const AGENT_MIN: u16 = 8;
-
-/// Whether the rule is in force: each node that plans knows it. Until then, a task fails at a port in use.
-pub(crate) fn are_ports_planned(nodes: &BTreeMap<NodeId, Node>) -> bool {
-    nodes.values().filter(|node| node.is_worker && node.down_since_ms.is_none()).all(|node| node.agent >= AGENT_MIN)
-}
 
 impl<'a> View<'a> {
     /// A host port of a service that is in use on a node, and the task of another service that has it.
@@ -23,8 +13,7 @@ impl<'a> View<'a> {
             return None;
         }
         let mut others = self.tasks.reserving_on(node).filter(|task| task.service != service.id);
-        let taken = others.find_map(|task| Some((*task.host_ports.intersection(&service.host_ports).next()?, task)))?;
-        are_ports_planned(self.nodes).then_some(taken)
+        others.find_map(|task| Some((*task.host_ports.intersection(&service.host_ports).next()?, task)))
     }
 }
 

@@ -30,8 +30,7 @@ use crate::planner::clock::Clock;
 use crate::planner::departures::Departures;
 use crate::planner::homes::Storage;
 use crate::planner::plan::{
-    Action, Assigned, Delay, History, OwnNode, Plan, Service, View, are_ports_planned, decide, ends_update, history,
-    orphans, past,
+    Action, Assigned, Delay, History, OwnNode, Plan, Service, View, decide, ends_update, history, orphans, past,
 };
 use crate::planner::turns::{Turn, Turns};
 
@@ -116,10 +115,6 @@ impl Decisions {
     /// What the machine of a node has.
     pub(super) fn capacity(&self, node: Option<NodeId>) -> Resources {
         node.and_then(|node| self.nodes.all.get(&node)).map(|node| node.capacity.clone()).unwrap_or_default()
-    }
-
-    pub(super) fn are_ports_planned(&self) -> bool {
-        are_ports_planned(&self.nodes.all)
     }
 
     fn now_ms(&self) -> u64 {

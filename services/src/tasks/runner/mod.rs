@@ -354,7 +354,7 @@ impl Runner {
     }
 
     fn lacks_port(&self, document: &Document) -> bool {
-        !self.own.taken_ports(document).is_empty() && self.decisions.are_ports_planned()
+        !self.own.taken_ports(document).is_empty()
     }
 
     /// Carries out an action. A reason against it belongs into the planner, unless an earlier action of the same pass is that reason.

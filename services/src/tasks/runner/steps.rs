@@ -446,7 +446,7 @@ fn check_paths(spec: &ServiceSpec) -> Result<()> {
     lacking.map_or(Ok(()), |path| bail!("bind source path does not exist: {path}. Create it there"))
 }
 
-/// A port with the mode `host` belongs to one service of the node. Beside agents of gossipd 0.7.0, the planner does not see to that.
+/// A port with the mode `host` belongs to one service of the node. The planner sees to that; this is the last check before a start.
 fn check_tasks_with_ports(own: &OwnTasks, document: &Document) -> Result<()> {
     if let Some(((protocol, number), other)) =
         own.taken_ports(document).into_iter().find(|(_, other)| other.record.state.has_begun())
