@@ -56,8 +56,8 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
     /// Returns the version of the register.
     fn write_register<'a>(&'a self, name: &'a str, request: RegisterRequest) -> Answer<'a, u64>;
 
-    /// Writes all registers or none. Returns false if gossipd is of 0.7.0, which takes one register at a time.
-    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, bool>;
+    /// Writes all registers or none.
+    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, ()>;
 
     /// Waits until no other program of this machine writes documents: two would fill the same pieces. The lock ends with the value.
     fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>>;
@@ -121,13 +121,8 @@ impl Daemon for Client {
         Box::pin(async move { self.set_register(name, &request).await.map(|written| written.register.version) })
     }
 
-    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, bool> {
-        Box::pin(async move {
-            match self.set_registers(&request).await {
-                Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(false),
-                written => written.map(|_| true),
-            }
-        })
+    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, ()> {
+        Box::pin(async move { self.set_registers(&request).await.map(drop) })
     }
 
     fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>> {

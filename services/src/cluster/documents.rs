@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
 use gossipd::api::watch::Values;
-use gossipd::api::{RegisterChange, RegisterRequest, SpecEntry};
+use gossipd::api::{RegisterChange, SpecEntry};
 use gossipd::client::{ClientError, Update};
 use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ struct Head {
     #[serde(default, rename = "failed", skip_serializing_if = "Option::is_none")]
     failed_version: Option<u64>,
     /// The earliest version among the registers with the pieces of the text, if they were written before the head.
-    /// gossipd 0.3.0 does not write it.
+    /// Only gossipd 0.4.0 to 0.8.0 write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
     /// See [`Document::is_separated`].
@@ -122,27 +122,11 @@ impl Draft {
             ..piece((self.register.clone(), Some(self.head.clone().value()?)))
         };
         let registers = further.iter().cloned().chain(self.pieces.iter().cloned().map(piece)).chain([head]);
-        match writer.commit_together(registers.collect()).await {
-            Ok(true) => Ok(()),
-            Ok(false) => self.write_in_turn(writer, further).await,
-            Err(error) => {
-                if matches!(&error, ClientError::Problem(problem) if problem.status == 409) {
-                    self.check_head(writer).await?;
-                }
-                Err(error.into())
-            }
+        let written = writer.commit_together(registers.collect()).await;
+        if matches!(&written, Err(ClientError::Problem(problem)) if problem.status == 409) {
+            self.check_head(writer).await?;
         }
-    }
-
-    /// The same through a daemon of 0.7.0. No reader uses the pieces until the head follows.
-    async fn write_in_turn(&self, writer: &Writer<'_>, further: Option<RegisterChange>) -> Result<()> {
-        // The pieces are free only if the head is still the known one.
-        self.check_head(writer).await?;
-        if let Some(RegisterChange { name, value, if_version, reason }) = further {
-            writer.daemon.write_register(&name, RegisterRequest { value, if_version, reason, wait: None }).await?;
-        }
-        let head = Head { begun: writer.set_all(self.pieces.clone()).await?, ..self.head.clone() };
-        writer.commit(&self.register, Some(head.value()?), Some(self.replaces)).await
+        Ok(written?)
     }
 
     async fn check_head(&self, writer: &Writer<'_>) -> Result<()> {
@@ -542,7 +526,7 @@ impl<T: Spec> Documents<T> {
         // Another manager may just have given the name to a new document.
         let lost = self.registers.get(name).filter(|_| self.is_lost(name)).map(|entry| entry.version);
         writer.commit(&format!("{}{name}", self.prefix), None, lost).await?;
-        writer.set_all(self.pieces(name).map(|key| (format!("{}{key}", self.prefix), None)).collect()).await.map(drop)
+        writer.set_all(self.pieces(name).map(|key| (format!("{}{key}", self.prefix), None)).collect()).await
     }
 }
 

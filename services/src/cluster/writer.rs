@@ -46,20 +46,19 @@ impl<'a> Writer<'a> {
         Ok(self.daemon.write_register(name, RegisterRequest { value, ..RegisterRequest::default() }).await?)
     }
 
-    /// Writes or deletes registers, several at a time: gossipd stores them together. Returns the earliest of their versions.
-    pub(super) async fn set_all(&self, registers: Vec<(String, Option<String>)>) -> Result<Option<u64>> {
-        let mut versions = Vec::new();
+    /// Writes or deletes registers, several at a time: gossipd stores them together.
+    pub(super) async fn set_all(&self, registers: Vec<(String, Option<String>)>) -> Result<()> {
         for some in registers.chunks(AT_ONCE) {
             // No write is left under way after an error: the next writer may fill the same pieces.
-            for version in join_all(some.iter().map(|(name, value)| self.set(name, value.clone()))).await {
-                versions.push(version?);
+            for written in join_all(some.iter().map(|(name, value)| self.set(name, value.clone()))).await {
+                written?;
             }
         }
-        Ok(versions.into_iter().min())
+        Ok(())
     }
 
-    /// Writes all registers or none, with the same version. Waits for the other nodes. Returns false if gossipd cannot do that.
-    pub(super) async fn commit_together(&self, registers: Vec<RegisterChange>) -> Result<bool, ClientError> {
+    /// Writes all registers or none, with the same version. Waits for the other nodes.
+    pub(super) async fn commit_together(&self, registers: Vec<RegisterChange>) -> Result<(), ClientError> {
         self.daemon.write_registers(RegistersRequest { registers, wait: Some(WAIT.to_owned()) }).await
     }
 

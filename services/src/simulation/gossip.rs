@@ -541,19 +541,15 @@ impl Daemon for Socket {
         })
     }
 
-    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, bool> {
+    fn write_registers(&self, request: RegistersRequest) -> Answer<'_, ()> {
         Box::pin(async move {
-            // This machine writes as through a daemon of 0.7.0, so that the stories have both ways to write.
-            if self.machine == 1 {
-                return Ok(false);
-            }
             let limit = Duration::from_secs(if request.wait.is_some() { 5 } else { 0 });
             let version = self.ask(|daemon| daemon.write_registers(request.registers.clone())).await?;
             let has = |other: &Gossipd, name| {
                 other.known.registers.get(name).is_some_and(|register| register.version >= version)
             };
             self.confirm(limit, |other| request.registers.iter().all(|change| has(other, &change.name))).await;
-            Ok(true)
+            Ok(())
         })
     }
 

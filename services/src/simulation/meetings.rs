@@ -443,7 +443,6 @@ fn service_is_refused_while_the_pool_of_addresses_is_full_and_created_with_a_lar
 
 #[test]
 fn service_gets_the_next_address_if_its_first_choice_is_taken_during_its_creation() {
-    // Machine 1 writes as through a daemon of 0.7.0.
     for (machine, taken, after_ms) in (0..32).map(|n| (n % 2, n / 2 % 2, n as u64 / 4)) {
         holds(async |world, _, _| {
             let mut operator = world.operator(machine).unwrap();

@@ -50,6 +50,10 @@ impl Node {
             "/v1/ca" => Ok(json!({ "digest": "x", "certificate": "PEM" })),
             "/v1/members" => Ok(json!({ "revision": daemon.revision, "members": daemon.members })),
             "/v1/members/swarm1" => Ok(json!(daemon.members[0])),
+            "/v1/registers" if method == "POST" => {
+                daemon.write_registers(serde_json::from_value(body["registers"].clone()).unwrap())?;
+                Ok(json!({ "registers": [], "unconfirmed": [] }))
+            }
             _ if method == "PUT" && !register.is_empty() => {
                 daemon.write_register(&register, serde_json::from_value(body).unwrap())?;
                 Ok(json!({ "register": daemon.known.registers[&register], "unconfirmed": [] }))
