@@ -112,7 +112,6 @@ use self::timer_table::{Alarm, Timer};
 use crate::record::format::Since;
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, NodeMeta, Version};
-use crate::reserved::{Feature, Programs};
 use crate::wire::certificate::Credential;
 use crate::wire::endpoint_delta::{EndpointReply, VersionRef};
 use crate::wire::packet::{self, Section};
@@ -652,10 +651,7 @@ impl Node {
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
     pub fn handle_write(&mut self, now: Now, write: Write) -> Result<Option<VersionRef>, WriteError> {
-        let is_old =
-            |member: &KnownMember| member.meta.meta().is_ok_and(|meta| Programs::of(&meta).lack(Feature::Claims));
-        let awaits_old_member = !self.core.is_complete && self.known_members().iter().any(is_old);
-        self.endpoints.write(&mut self.core, self.members.list(), now, write, awaits_old_member)
+        self.endpoints.write(&mut self.core, self.members.list(), now, write)
     }
 
     /// Deletes own endpoints at once, as their lease has ended. Returns whether any was there. A

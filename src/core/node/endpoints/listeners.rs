@@ -58,17 +58,6 @@ impl Listeners {
         self.update_conflicts(core, store, members, now, contested);
     }
 
-    /// Claims have begun or ceased to count.
-    pub(super) fn update_all_conflicts(
-        &mut self,
-        core: &mut Context,
-        store: &EndpointStore,
-        members: &MemberList,
-        now: Now,
-    ) {
-        self.update_conflicts(core, store, members, now, self.conflicts.keys().copied().collect());
-    }
-
     /// The conflicts that have been acute for [`CONFLICT_PATIENCE`].
     pub(super) fn lasting_conflicts(&self, now: Now) -> Vec<Conflict> {
         let lasting = self.acute_since.iter().filter(|(_, since)| now.mono >= **since + CONFLICT_PATIENCE);

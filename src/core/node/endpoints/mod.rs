@@ -78,7 +78,6 @@ use super::timer_table::Alarm;
 use super::{Cause, Now, Peer};
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, Status, Version};
-use crate::reserved::{Feature, Programs};
 use crate::wire::endpoint_delta::{
     Broadcast, Delta, EndpointReply, EndpointRequest, IHave, IWant, RingRange, Scope, VersionRef,
 };
@@ -165,7 +164,6 @@ impl Endpoints {
     // ---- own writes ----------------------------------------------------------------------------------------------
 
     /// Writes into the own tables. Returns the version that the write leads to; none: it changes nothing.
-    /// `awaits_old_member`: a member of the last process that reads no claims may still be listed.
     ///
     /// # Errors
     /// [`WriteError`] when a limit is exceeded; then nothing was changed.
@@ -175,7 +173,6 @@ impl Endpoints {
         members: &MemberList,
         now: Now,
         write: Write,
-        awaits_old_member: bool,
     ) -> Result<Option<VersionRef>, WriteError> {
         match write {
             Write::SetHealth { network, id, failure } if !core.config.has(Mutant::ResultsWaitForDisk) => {
@@ -189,8 +186,7 @@ impl Endpoints {
                 let mark = |owner| returning.get(&owner).copied().unwrap_or(audience::down_since_ms(members, owner));
                 let is_down = |owner| mark(owner).is_some();
                 let outlook = Outlook { tables: &self.store, is_down: &is_down, now_ms: now.unix_ms };
-                let makes_claims = self.store.do_claims_count() && !awaits_old_member;
-                self.draft.write(core, write, makes_claims.then_some(outlook))
+                self.draft.write(core, write, self.store.do_claims_count().then_some(outlook))
             }
         }
     }
@@ -404,17 +400,6 @@ impl Endpoints {
         }
         if was_down.is_some() != is_down.is_some() {
             self.listeners.update_conflicts_of(core, &self.store, members, now, owner);
-        }
-        self.follow_version(core, members, now, owner);
-    }
-
-    /// All nodes have to name the same owner of an address. So no claim counts while a member is listed that reads none.
-    fn follow_version(&mut self, core: &mut Context, members: &MemberList, now: Now, id: NodeId) {
-        let meta = members.get(id).filter(|member| member.status != Status::Left).and_then(|member| member.meta);
-        let did_count = self.store.do_claims_count();
-        self.store.set_lacks_claims(id, meta.is_some_and(|meta| Programs::of(meta).lack(Feature::Claims)));
-        if self.store.do_claims_count() != did_count {
-            self.listeners.update_all_conflicts(core, &self.store, members, now);
         }
     }
 

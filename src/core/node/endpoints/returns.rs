@@ -9,8 +9,8 @@
 //! | the same after that time | the member as it is, and its records marked as those of a node that is down |
 //! | the new tables | these tables, then the member as it is, then its records without the mark |
 //!
-//! The protocol itself treats the member as what it is. An owner of a version before 0.7.0 does not renew its tables, and an owner whose
-//! generations have gone back cannot show that it has. They get the time of the hold, and no mark.
+//! The protocol itself treats the member as what it is. An owner whose generations have gone back cannot show that it has renewed
+//! its tables. It gets the time of the hold, and no mark.
 //!
 //! # Without a new start
 //! A member that was down behind a cut may have changed its tables there. It returns with a new generation, whose metadata has the versions
@@ -31,7 +31,6 @@ use crate::node::mutants::Mutant;
 use crate::node::timer_table::Alarm;
 use crate::node::{Cause, Member, Now};
 use crate::record::{NodeId, Status, Version};
-use crate::reserved::{Feature, Programs};
 use crate::wire::endpoint_delta::{Scope, VersionRef};
 use crate::wire::signed_meta::TABLES_MAX;
 
@@ -40,10 +39,6 @@ const HOLD: Duration = Duration::from_secs(1);
 
 fn started(member: &Member) -> Option<u64> {
     member.meta.as_ref().map(|meta| meta.started_generation)
-}
-
-fn renews_tables(member: &Member) -> bool {
-    member.meta.as_ref().is_some_and(|meta| !Programs::of(meta).lack(Feature::RenewedTables))
 }
 
 /// Whether a change of a member shows that it has started again.
@@ -76,7 +71,7 @@ fn newer_tables(store: &EndpointStore, members: &MemberList, owner: NodeId) -> V
 
 /// Whether a return still waits: for the tables, or for the end of the hold if the tables cannot tell.
 fn waits(held: &Return, store: &EndpointStore, member: &Member) -> bool {
-    if held.is_renewed && renews_tables(member) {
+    if held.is_renewed && member.meta.is_some() {
         let lacks_newer = held.newer.iter().any(|newer| store.lacks(newer.scope, newer.owner, newer.version));
         held.shown.is_some() && lacks_newer || !missing_versions(store, member).is_empty()
     } else {
@@ -88,7 +83,7 @@ fn waits(held: &Return, store: &EndpointStore, member: &Member) -> bool {
 fn begin(store: &EndpointStore, members: &MemberList, now: Now, old: &Member, new: &Member) -> Option<Return> {
     let is_new_start = is_new_start(old, new);
     // A table may still be outdated from a start that this node has learned of before.
-    let comes_up = new.status.is_up() && new.status != old.status && renews_tables(new);
+    let comes_up = new.status.is_up() && new.status != old.status && new.meta.is_some();
     let was_away = matches!(old.status, Status::Suspect | Status::Down);
     if !was_away || new.status == Status::Left || !(is_new_start || comes_up) {
         return None;
@@ -151,7 +146,7 @@ pub(super) fn tables_changed(core: &mut Context, store: &EndpointStore, members:
 pub(super) fn hold_ended(core: &mut Context, store: &EndpointStore, members: &MemberList, id: NodeId) {
     let Some((held, member)) = core.returns.get_mut(&id).zip(members.get(id)) else { return };
     let member = Member::from(member);
-    let is_outdated = held.is_renewed && renews_tables(&member) && !missing_versions(store, &member).is_empty();
+    let is_outdated = held.is_renewed && !missing_versions(store, &member).is_empty();
     if !(is_outdated && member.status.is_up()) {
         return end(core, store, members, member);
     }

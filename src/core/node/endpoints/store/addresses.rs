@@ -8,7 +8,7 @@
 //! 3. of several endpoints, one whose owner is not down comes first, then one that is enabled, then one that is
 //!    unhealthy, then one that is disabled, then the one with the first claim, then the one with the lowest owner and id.
 //!
-//! `claims` decides the claim of an own endpoint. A node before 0.8.0 reads no claims, so none counts while such a node is listed.
+//! `claims` decides the claim of an own endpoint. An endpoint that a version before 0.8.0 has written has none, and counts as the earliest.
 //!
 //! The network `host` has no conflicts: its endpoints share the address of their node, and differ in their ports.
 

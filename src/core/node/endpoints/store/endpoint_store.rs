@@ -1,7 +1,6 @@
 //! [`EndpointStore`]: decides which deltas are accepted and which tables are held. It passes each change to the parts that
 //! own the state: `tables`, `epochs`, `addresses`, `quotas` and others.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::addresses::Addresses;
@@ -27,8 +26,6 @@ pub struct EndpointStore {
     pub(super) epochs: Epochs,
     pub(super) addresses: Addresses,
     pub(super) quotas: Quotas,
-    /// Listed members whose version reads no claims.
-    owners_without_claims: BTreeSet<NodeId>,
     owners: Owners,
     pending: PendingDeltas,
     /// Set if the node is a mutant.
@@ -45,7 +42,6 @@ impl EndpointStore {
             epochs: Epochs::default(),
             addresses: Addresses::default(),
             quotas: Quotas::default(),
-            owners_without_claims: BTreeSet::new(),
             owners: Owners::default(),
             pending: PendingDeltas::default(),
             mutant: None,
@@ -115,18 +111,9 @@ impl EndpointStore {
         outcome
     }
 
-    /// Whether claims decide who gets an address: all listed members read them.
-    pub fn do_claims_count(&self) -> bool {
-        self.owners_without_claims.is_empty() && !self.has(Mutant::IgnoreClaims)
-    }
-
-    /// Notes whether a member is listed with a version that reads no claims.
-    pub(in crate::node) fn set_lacks_claims(&mut self, owner: NodeId, lacks_claims: bool) {
-        if lacks_claims {
-            self.owners_without_claims.insert(owner);
-        } else {
-            self.owners_without_claims.remove(&owner);
-        }
+    /// Whether claims decide who gets an address. Only a mutant ignores them.
+    pub(in crate::node) fn do_claims_count(&self) -> bool {
+        !self.has(Mutant::IgnoreClaims)
     }
 
     /// Whether the digests cover the tables of this owner.

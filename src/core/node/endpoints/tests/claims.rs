@@ -27,8 +27,7 @@ fn owner(world: &World) -> usize {
     (0..world.nodes.len()).find(|n| id(*n) == listed[0].endpoints[0].0).unwrap()
 }
 
-fn restart(world: &mut World, n: usize, version: &'static str) {
-    world.version = version;
+fn restart(world: &mut World, n: usize) {
     world.start(n);
     world.run_for(2_000 * MS);
 }
@@ -45,7 +44,7 @@ fn first_endpoint_keeps_its_address_through_later_writes_checks_and_boots() {
         changed.addresses.insert(0, "10.0.9.77/24".parse().unwrap());
         world.set(first, 1, Some(changed));
         world.withdrawn = Some(endpoint_id(1));
-        restart(&mut world, first, "1");
+        restart(&mut world, first);
         assert_eq!(owner(&world), later, "an unhealthy endpoint is in a later class");
 
         world.write(first, Write::SetHealth { network: net(), id: endpoint_id(1), failure: None });
@@ -84,7 +83,7 @@ fn endpoint_that_took_the_address_of_a_node_that_was_down_keeps_it() {
         world.stop(first);
         world.run_for(3_000 * MS);
         claim(&mut world, later);
-        restart(&mut world, first, "1");
+        restart(&mut world, first);
         assert_eq!((world.node(0).owner_down_since_ms(id(first)), owner(&world)), (None, later));
     }
 }
@@ -114,38 +113,6 @@ fn endpoint_that_is_removed_and_written_again_loses_its_place_also_within_one_de
     world.deaf.clear();
     world.run_for(3_000 * MS);
     assert_eq!(owner(&world), 2);
-}
-
-#[test]
-fn claims_count_only_while_no_node_of_0_7_is_listed() {
-    let (lower, higher) = if id(1) < id(2) { (1, 2) } else { (2, 1) };
-    let mut world = World::attached(4);
-    claim(&mut world, higher);
-    claim(&mut world, lower);
-    restart(&mut world, 3, "0.7.0");
-    assert_eq!(owner(&world), lower);
-
-    world.stop(3);
-    world.run_for(3_000 * MS);
-    assert_eq!(owner(&world), lower, "a node that is down may run behind a cut");
-    restart(&mut world, 3, "0.8.0");
-    assert_eq!(owner(&world), higher);
-}
-
-#[test]
-fn end_of_an_upgrade_changes_no_owner_and_older_endpoints_count_as_the_earliest() {
-    let (lower, higher) = if id(1) < id(2) { (1, 2) } else { (2, 1) };
-    let mut world = World::attached(4);
-    restart(&mut world, 3, "0.7.0");
-    claim(&mut world, higher);
-    claim(&mut world, lower);
-    restart(&mut world, 3, "0.8.0");
-    assert_eq!(owner(&world), lower);
-
-    world.set(lower, 1, None);
-    world.set(higher, 1, Some(Endpoint { task: None, ..web(5) }));
-    claim(&mut world, lower);
-    assert_eq!(owner(&world), higher);
 }
 
 #[test]

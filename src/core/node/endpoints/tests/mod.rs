@@ -90,8 +90,6 @@ pub(super) struct World {
     pub(super) events: Vec<(u64, usize, Event)>,
     /// A start makes this endpoint unhealthy.
     withdrawn: Option<EndpointId>,
-    /// The version of the nodes that start.
-    version: &'static str,
     is_disk_full: bool,
     /// Saves the time for signatures and key agreements.
     cache: SharedCache,
@@ -114,7 +112,6 @@ impl World {
             unconnectable: None,
             events: Vec::new(),
             withdrawn: None,
-            version: "1",
             is_disk_full: false,
             cache: SharedCache::new(KeyAgreement::Simulated),
         }
@@ -152,7 +149,7 @@ impl World {
             id: id(n),
             generation,
             addr: addr(n),
-            meta: NodeMeta { agent_version: self.version.to_owned(), ..meta(n, generation) },
+            meta: meta(n, generation),
             anchors: fixture::anchor(cluster(), EPOCH_MS).into(),
             credential: fixture::credential(cluster(), id(n), Role::Worker, EPOCH_MS),
             specs: Vec::new(),

@@ -102,18 +102,6 @@ fn member_whose_table_is_late_is_ready_after_a_second_and_its_endpoints_stay_mar
 }
 
 #[test]
-fn owner_of_the_version_before_gets_one_second_and_no_mark() {
-    let mut world = world_with_endpoints();
-    fail(&mut world, Status::Down);
-    world.version = "0.6.0";
-    world.start(2);
-    world.run_for(900 * MS);
-    assert_eq!(told(&mut world), ["1 unhealthy, owner down"]);
-    world.run_for(300 * MS);
-    assert_eq!(told(&mut world), ["ready", "1 unhealthy", "2 enabled"]);
-}
-
-#[test]
 fn announced_restart_takes_no_endpoint_away() {
     let mut world = world_with_endpoints();
     world.withdrawn = None;
