@@ -304,8 +304,11 @@ async fn lasting_address_conflict_has_a_finding_a_row_of_history_and_a_metric() 
     for (node, task) in nodes.iter().zip(["db", "new"]) {
         let (client, wait) = (client(node).await, Some(Duration::from_secs(20)));
         client.attach("web", &AttachRequest::default(), wait).await.unwrap();
-        let set = vec![spec(task, "10.0.9.5/24")];
-        client.set_endpoints("web", &EndpointsRequest { set, ..Default::default() }, wait).await.unwrap();
+        // The container has a second service, which is no further claimant.
+        for task in [task, &format!("{task}-metrics")] {
+            let set = vec![spec(task, "10.0.9.5/24")];
+            client.set_endpoints("web", &EndpointsRequest { set, ..Default::default() }, wait).await.unwrap();
+        }
     }
 
     let named = "10.0.9.5 in network web (db on one, new on two)";

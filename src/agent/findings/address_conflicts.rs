@@ -42,7 +42,8 @@ fn describe(node: &Node, conflict: &Conflict) -> String {
     let title = own.map_or_else(|| network.to_string(), |own| own.name);
 
     let services = conflict.services.iter().map(|service| format!("service {service}"));
-    let endpoints = conflict.endpoints.iter().map(|&(owner, id)| {
+    // The remedy removes all but the first, so it must not name a further service of the owner.
+    let endpoints = tables.one_per_interface(conflict, |_, _| true).into_iter().map(|(owner, id)| {
         let task = tables.endpoint(EndpointName { network, owner, id }).and_then(|endpoint| endpoint.task);
         let host = node.member(owner).map_or_else(|| owner.to_string(), |member| name(&member));
         format!("{} on {host}", task.unwrap_or_else(|| id.to_string()))

@@ -364,6 +364,7 @@ impl Node {
     }
 
     /// The addresses that more than one service or endpoint has had in use for 10 s: neither disabled, nor on a node that is down.
+    /// The endpoints of one node count once, unless their MACs differ.
     pub fn lasting_conflicts(&self, now: Now) -> Vec<Conflict> {
         self.endpoints.lasting_conflicts(now)
     }

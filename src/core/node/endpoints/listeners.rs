@@ -12,7 +12,7 @@ use crate::node::members::member_list::MemberList;
 use crate::node::mutants::Mutant;
 use crate::node::{Cause, Event, Instant, Now};
 use crate::record::NodeId;
-use crate::record::network::{EndpointName, EndpointState, NetworkId};
+use crate::record::network::{Endpoint, EndpointState, NetworkId};
 
 /// How long a conflict may last before it is a finding. A network agent resolves it within a few round trips.
 const CONFLICT_PATIENCE: Duration = Duration::from_secs(10);
@@ -96,11 +96,8 @@ impl Listeners {
 
 /// Whether more than one claimant is in use. An endpoint that is disabled, or whose node is down, is what a move leaves behind.
 fn is_acute(store: &EndpointStore, conflict: &Conflict, is_down: impl Fn(NodeId) -> bool) -> bool {
-    let in_use = conflict.endpoints.iter().filter(|&&(owner, id)| {
-        let endpoint = store.endpoint(EndpointName { network: conflict.network, owner, id });
-        !is_down(owner) && endpoint.is_some_and(|endpoint| endpoint.state != EndpointState::Disabled)
-    });
-    conflict.services.len() + in_use.take(2).count() > 1
+    let is_in_use = |owner, endpoint: &Endpoint| !is_down(owner) && endpoint.state != EndpointState::Disabled;
+    conflict.services.len() + store.one_per_interface(conflict, is_in_use).len() > 1
 }
 
 /// The mark of an owner's records: since when it is down, in milliseconds since the Unix epoch.

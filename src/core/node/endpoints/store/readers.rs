@@ -1,13 +1,13 @@
 //! What readers of the store see: attachments, visible endpoints, and who has an address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::addresses::Conflict;
 use super::endpoint_store::EndpointStore;
 use super::owner_table::OwnerTable;
 use crate::record::NodeId;
-use crate::record::network::{Attachment, Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
+use crate::record::network::{Attachment, Endpoint, EndpointId, EndpointName, EndpointState, Mac, NetworkId};
 use crate::wire::claim::Claim;
 use crate::wire::endpoint_delta::{Body, ClaimedEndpoint, Key, Scope};
 
@@ -129,6 +129,29 @@ impl EndpointStore {
     pub fn conflicts(&self, network: NetworkId, is_down: impl Fn(NodeId) -> bool) -> Vec<Conflict> {
         let contested = self.addresses.contested(network);
         contested.into_iter().filter_map(|addr| self.conflict(network, addr, &is_down)).collect()
+    }
+
+    /// The endpoints of a conflict that `counts` accepts, one for each interface. The endpoints of one node are taken for one interface
+    /// unless their MACs differ: a container with two services has two endpoints.
+    pub fn one_per_interface(
+        &self,
+        conflict: &Conflict,
+        counts: impl Fn(NodeId, &Endpoint) -> bool,
+    ) -> Vec<(NodeId, EndpointId)> {
+        let mut macs_by_owner = BTreeMap::<NodeId, BTreeSet<Mac>>::new();
+        let mut found = Vec::new();
+        for &(owner, id) in &conflict.endpoints {
+            let endpoint = self.endpoint(EndpointName { network: conflict.network, owner, id });
+            let Some(endpoint) = endpoint.filter(|endpoint| counts(owner, endpoint)) else { continue };
+
+            let is_first = !macs_by_owner.contains_key(&owner);
+            let macs = macs_by_owner.entry(owner).or_default();
+            let has_further_mac = endpoint.mac.is_some_and(|mac| macs.insert(mac)) && macs.len() > 1;
+            if is_first || has_further_mac {
+                found.push((owner, id));
+            }
+        }
+        found
     }
 
     /// The state of an endpoint, and its claim to an address as far as claims count.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::record::network::EndpointState::{Disabled, Enabled};
+use crate::record::network::Mac;
 
 const PAIRS: [(usize, usize); 2] = [(1, 2), (2, 1)];
 
@@ -135,4 +136,26 @@ fn conflict_is_lasting_after_10_s_in_which_two_endpoints_are_in_use() {
     world.stop(1);
     world.run_for(3_000 * MS);
     assert_eq!(lasting_after(&world, 60), 0);
+}
+
+#[test]
+fn endpoints_of_one_node_are_a_lasting_conflict_only_if_their_macs_differ() {
+    let [a, b] = [1, 2].map(|last| Some(Mac([2, 0x42, 0, 0, 0, last])));
+    for (endpoints, lasting) in [
+        (vec![(1, None), (1, None)], 0),
+        (vec![(1, a), (1, a)], 0),
+        (vec![(1, None), (1, a), (1, None)], 0),
+        (vec![(1, a), (1, b)], 1),
+        (vec![(1, None), (1, a), (1, b)], 1),
+        (vec![(1, a), (1, a), (2, a)], 1),
+    ] {
+        let mut world = World::attached(3);
+        for (number, (n, mac)) in (1..).zip(&endpoints) {
+            world.set(*n, number, Some(Endpoint { mac: *mac, ..web(5) }));
+            world.run_for(50 * MS);
+        }
+        let later = Now { mono: world.now().mono + Duration::from_secs(10), ..world.now() };
+        assert_eq!(world.node(0).lasting_conflicts(later).len(), lasting, "{endpoints:?}");
+        assert_eq!(owner(&world), 1, "the stream has the conflict in each case");
+    }
 }
