@@ -1,9 +1,15 @@
 //! Templates of `gossipctl render`: written for MiniJinja, built in or from a file. [`Context`] lists the
 //! variables.
+//!
+//! A template whose names are all known gives the text that plain MiniJinja gives in its mode `SemiStrict`, in each state of the cluster.
+//! Beyond that, a slip in a name is an error ([`slips`]), and a missing label can be compared ([`conditions`]).
 
 mod conditions;
 mod context;
 mod depth;
+#[cfg(test)]
+mod rule_tests;
+mod slips;
 
 use std::path::Path;
 
@@ -11,6 +17,7 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Serde, Value};
 use minijinja::{Environment, UndefinedBehavior, machinery};
 
+use self::conditions::MissingAnd;
 pub(crate) use self::context::Context;
 use crate::options::read_file;
 use crate::output::{Exit, Failure};
@@ -31,6 +38,8 @@ const BUILT_IN: [(&str, &str); 4] = [
 pub(crate) struct Template {
     environment: Environment<'static>,
     name: String,
+    /// The name of the same template with [`MissingAnd::None`], if that differs.
+    second_try: Option<String>,
 }
 
 impl Template {
@@ -61,12 +70,11 @@ impl Template {
 
         let mut environment = Environment::new();
         environment.set_syntax(syntax.clone());
-        environment.set_undefined_behavior(UndefinedBehavior::Strict);
+        environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         // Then an error names the value that is undefined.
         environment.set_debug(true);
         environment.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
-        environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
-        conditions::add_filters(&mut environment);
+        slips::add_checks(&mut environment);
 
         let parsed = |error: minijinja::Error| {
             let hint = error.line().map(|line| mistyped_in_line(text, line)).unwrap_or_default();
@@ -74,18 +82,23 @@ impl Template {
             failure.message.push_str(&hint);
             failure
         };
-        let undeclared = environment.template_from_named_str(name, text).map_err(parsed)?.undeclared_variables(false);
         let tree = machinery::parse(text, name, syntax).map_err(parsed)?;
-        environment
-            .add_template_owned(name.to_owned(), conditions::rewrite(text, &tree, undeclared))
-            .map_err(parsed)?;
-        Ok(Self { environment, name: name.to_owned() })
+        let [first, second] =
+            [MissingAnd::Undefined, MissingAnd::None].map(|and| conditions::rewrite(text, &tree, and));
+        let second_try = (second != first).then(|| format!("{name}, second try"));
+        environment.add_template_owned(name.to_owned(), first).map_err(parsed)?;
+        if let Some(name) = &second_try {
+            environment.add_template_owned(name.clone(), second).map_err(parsed)?;
+        }
+        Ok(Self { environment, name: name.to_owned(), second_try })
     }
 
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
-        let rendered =
-            self.environment.get_template(&self.name).and_then(|template| template.render(Value::from(Serde(context))));
-        rendered.map_err(|error| invalid(&error))
+        let variables = slips::with_records(Value::from(Serde(context)));
+        let render = |name: &str| self.environment.get_template(name)?.render(variables.clone());
+        render(&self.name).or_else(|error| {
+            self.second_try.as_deref().and_then(|name| render(name).ok()).ok_or_else(|| invalid(&error))
+        })
     }
 }
 
@@ -305,6 +318,10 @@ mod tests {
                 assert!(message.contains(name) && message.contains("t.j2:2"), "{text}: {message}");
             }
         }
+        for text in ["{{ 1 if services.web }}", "{{ 1 if n.status.ready }}", "{{ s.server[:2] }}", "{{ servics[:2] }}"]
+        {
+            assert!(rendered(text).unwrap_err().contains("` is unknown: "), "{text}");
+        }
         for filter in ["selectattr('prioirty')", "rejectattr('prioirty', 'eq', 0)"] {
             let message = rendered(&format!("{{{{ s.servers | {filter} }}}}")).unwrap_err();
             assert!(message.contains("`prioirty` is unknown: expected one of "), "{message}");
@@ -354,26 +371,15 @@ mod tests {
         }
     }
 
-    proptest::proptest! {
-        #![proptest_config(proptest::test_runner::Config {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..Default::default()
-        })]
-
-        #[test]
-        fn expression_of_known_names_has_the_value_that_minijinja_gives_it(
-            operands in proptest::collection::vec(
-                r#"(not )?(v|\(v\)|1|'é'|nodes\[0\]\.(id|labels|in_hosts)|services\.0\["name"\]|\[v, v\])( is string| \| string)?"#,
-                1..6,
-            ),
-            operators in proptest::collection::vec(" (and|or|==|!=|<|in|~|if v else) ", 5),
-        ) {
-            let rest = operators.iter().zip(&operands[1..]).flat_map(|(operator, operand)| [operator.as_str(), operand]);
-            let text = format!("{{% set v = 'a' %}}{{{{ {}{} }}}}", operands[0], rest.collect::<String>());
-            let context = context(&["web"]);
-            let expected = Environment::new().render_str(&text, Value::from(Serde(&context))).ok();
-            let found = Template::parse("t.j2", &text).and_then(|template| template.render(&context)).ok();
-            proptest::prop_assert_eq!(found, expected, "{}", text);
+    #[test]
+    fn missing_label_before_and_is_absent_for_default_and_else_none() {
+        for (text, expected) in [
+            ("{{ (n.labels.rack and n.labels.rack ~ '.lan') | default('lan') }}", "lan"),
+            ("{% set v = n.labels.rack and 1 %}{{ v | default('lan') if n.labels.rack != 'x' }}", "lan"),
+            ("{% for _ in n.labels.racks and n.labels.racks.split(',') %}{% else %}no rack{% endfor %}", "no rack"),
+            ("{{ n.labels.rack and 1 }}", "None"),
+        ] {
+            assert_eq!(rendered(text).as_deref(), Ok(expected), "{text}");
         }
     }
 }

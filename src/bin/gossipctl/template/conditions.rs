@@ -1,87 +1,38 @@
-//! Lets a condition test a label that is missing, while an unknown name stays an error.
+//! Rewrites the places where MiniJinja's mode `SemiStrict` would let a slip pass, or would refuse a missing label.
 //!
-//! MiniJinja has one undefined value for both, and either allows it in all conditions or in none. So templates run in its strict
-//! mode, and [`rewrite`] sends each lookup that a condition tests through a filter: `n.labels.canary` becomes
-//! `n.labels|_tested("canary", none)`. The filter sees in what the key is missing. Lines keep their numbers.
+//! No edit changes the text that MiniJinja gives. It only adds an error, or a value in the place of an error:
+//!
+//! | place | becomes | so that |
+//! |---|---|---|
+//! | `if s.server` | `s._field("server")` | a field that gossipd's object lacks is an error ([`slips`](super::slips)) |
+//! | `if servics` | `servics._variable("servics")` | a variable that nothing sets is an error |
+//! | `n.labels.zone == "a"` | `n._field("labels", "zone")\|_or(none)` | a missing value can be compared |
+//!
+//! Lines keep their numbers.
 
-use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use minijinja::machinery::ast::{BinOpKind, CallArg, Expr, Macro, Stmt, UnaryOpKind};
-use minijinja::value::{Rest, Value, ValueKind, ValueOrKwargs};
-use minijinja::{Environment, Error, ErrorKind, State, filters};
 
-use super::context::Labels;
+use super::slips::asks_for_existence;
 
-/// Adds the filters that [`rewrite`] uses. Those that test a field of each item get the same rule.
-pub(super) fn add_filters(environment: &mut Environment<'_>) {
-    type Arguments = Rest<ValueOrKwargs>;
-    environment.add_filter("_variable", |value: Value, name: &str| {
-        if value.is_undefined() {
-            Err(unknown(name, "expected nodes, services, or a variable that is set"))
-        } else {
-            Ok(value)
-        }
-    });
-    environment.add_filter("_assigned", look_up);
-    environment.add_filter("_tested", |of: &Value, key: &str, missing: Value| {
-        look_up(of, key).map(|found| if found.is_undefined() { missing } else { found })
-    });
-    for (name, rejects) in [("selectattr", false), ("rejectattr", true)] {
-        let filter = if rejects { filters::rejectattr } else { filters::selectattr };
-        environment.add_filter(
-            name,
-            move |state: &mut State<'_, '_>, items: Value, path: String, test: Option<String>, arguments: Arguments| {
-                if !test.as_deref().is_some_and(asks_for_existence) {
-                    check_path(&items, &path)?;
-                }
-                filter(state, items, path.into(), test.map(Cow::Owned), arguments)
-            },
-        );
-    }
+/// What `a and b` gives if `a` is missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingAnd {
+    /// As in MiniJinja.
+    Undefined,
+    /// As in gossipd 0.8.0, whose templates may print the result or loop over it. This can change a text, as `default` keeps `none`.
+    None,
 }
 
-fn asks_for_existence(test: &str) -> bool {
-    matches!(test, "defined" | "undefined")
-}
-
-/// The value of a key. It is undefined if the key is a missing label, or belongs to a field that is null.
-fn look_up(of: &Value, key: &str) -> Result<Value, Error> {
-    let found = of.get_attr(key)?;
-    // `loop.previtem` exists, and can be undefined.
-    let exists = || of.as_object().is_some_and(|object| object.get_value_by_str(key).is_some());
-    if !found.is_undefined() || of.is_none() || Labels::is(of) || exists() {
-        return Ok(found);
-    }
-
-    let known = match of.kind() {
-        ValueKind::Map => {
-            let names: Vec<_> = of.try_iter()?.map(|name| name.to_string()).collect();
-            format!("expected one of {}", names.join(", "))
-        }
-        kind => format!("a {kind} has no fields"),
-    };
-    Err(unknown(key, &known))
-}
-
-fn unknown(name: &str, known: &str) -> Error {
-    Error::new(ErrorKind::UndefinedError, format!("`{name}` is unknown: {known}"))
-}
-
-/// Refuses a path such as `labels.zone` that has an unknown name for one of the items.
-fn check_path(items: &Value, path: &str) -> Result<(), Error> {
-    for mut value in items.try_iter()? {
-        for key in path.split('.').take_while(|key| key.parse::<usize>().is_err()) {
-            value = look_up(&value, key)?;
-        }
-    }
-    Ok(())
-}
-
-/// The text with the filters. `tree` is the parsed text, and `undeclared` has the variables that it may use without having set them.
-pub(super) fn rewrite(text: &str, tree: &Stmt<'_>, undeclared: HashSet<String>) -> String {
-    let mut rewriter = Rewriter { text, undeclared, edits: Vec::new() };
+/// The text with the edits. `tree` is the parsed text.
+pub(super) fn rewrite(text: &str, tree: &Stmt<'_>, missing_and: MissingAnd) -> String {
+    let set = BTreeSet::from(["caller".to_owned(), "loop".to_owned()]);
+    let mut rewriter = Rewriter { text, missing_and, set, edits: Vec::new() };
+    // A loop or a macro can use a variable above the line that sets it. So the first walk only collects the variables.
+    rewriter.statement(tree);
+    rewriter.edits.clear();
     rewriter.statement(tree);
     rewriter.edits.sort_by_key(|edit| (edit.range.start, edit.range.end));
 
@@ -97,13 +48,15 @@ pub(super) fn rewrite(text: &str, tree: &Stmt<'_>, undeclared: HashSet<String>) 
 /// What a template does with the value of an expression.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
-    /// It needs the value, or asks whether there is one. Strict mode has the right rule.
+    /// It needs the value, so MiniJinja refuses a slip.
     Plain,
-    /// A variable or a macro gets it. The template may test it later, when its origin is no longer known.
-    Assigned,
-    /// It is a condition, or is compared.
+    /// It asks whether there is a value, with `default` or `is defined`.
+    Optional,
+    /// It tests the value, or keeps it for a later test. MiniJinja would let a slip pass.
     Tested,
-    /// It stands behind `in`.
+    /// It compares the value.
+    Compared,
+    /// The value stands behind `in`.
     Searched,
 }
 
@@ -114,7 +67,9 @@ struct Edit {
 
 struct Rewriter<'a> {
     text: &'a str,
-    undeclared: HashSet<String>,
+    missing_and: MissingAnd,
+    /// The variables that any line of the template sets.
+    set: BTreeSet<String>,
     edits: Vec<Edit>,
 }
 
@@ -130,6 +85,7 @@ impl Rewriter<'_> {
             Stmt::Template(template) => self.statements(&template.children),
             Stmt::EmitExpr(emit) => self.expression(&emit.expr, Use::Plain),
             Stmt::ForLoop(each) => {
+                self.declare(&each.target);
                 self.expression(&each.iter, Use::Plain);
                 self.expressions(&each.filter_expr, Use::Tested);
                 self.statements(&each.body);
@@ -141,11 +97,14 @@ impl Rewriter<'_> {
                 self.statements(&condition.false_body);
             }
             Stmt::WithBlock(with) => {
-                self.expressions(with.assignments.iter().map(|(_, value)| value), Use::Assigned);
+                self.expressions(with.assignments.iter().map(|(_, value)| value), Use::Tested);
+                for (target, _) in &with.assignments {
+                    self.declare(target);
+                }
                 self.statements(&with.body);
             }
             Stmt::Set(set) => {
-                self.expression(&set.expr, Use::Assigned);
+                self.expression(&set.expr, Use::Tested);
                 self.declare(&set.target);
             }
             Stmt::SetBlock(set) => {
@@ -160,23 +119,35 @@ impl Rewriter<'_> {
             }
             Stmt::Macro(definition) => self.definition(definition),
             Stmt::CallBlock(block) => {
-                self.arguments(&block.call.args, Use::Assigned);
+                self.arguments(&block.call.args, Use::Tested);
                 self.definition(&block.macro_decl);
             }
-            Stmt::Do(action) => self.arguments(&action.call.args, Use::Assigned),
+            Stmt::Do(action) => self.arguments(&action.call.args, Use::Tested),
             Stmt::EmitRaw(_) | Stmt::Continue(_) | Stmt::Break(_) => {}
         }
     }
 
-    /// A variable that only one branch sets is no unknown name.
     fn declare(&mut self, target: &Expr<'_>) {
-        if let Expr::Var(variable) = target {
-            self.undeclared.remove(variable.id);
+        let items = match target {
+            Expr::Var(variable) => {
+                self.set.insert(variable.id.to_owned());
+                return;
+            }
+            Expr::List(list) => &list.items,
+            Expr::Tuple(tuple) => &tuple.items,
+            _ => return,
+        };
+        for item in items {
+            self.declare(item);
         }
     }
 
     fn definition(&mut self, definition: &Macro<'_>) {
-        self.expressions(&definition.defaults, Use::Assigned);
+        self.set.insert(definition.name.to_owned());
+        for argument in &definition.args {
+            self.declare(argument);
+        }
+        self.expressions(&definition.defaults, Use::Tested);
         self.statements(&definition.body);
     }
 
@@ -199,34 +170,26 @@ impl Rewriter<'_> {
         let end = expression.span().end_offset as usize;
         match expression {
             Expr::Const(_) => {}
-            Expr::Var(variable) if self.undeclared.contains(variable.id) => {
-                if usage == Use::Assigned {
-                    self.edits.push(Edit { range: end..end, text: format!("|_variable(\"{}\")", variable.id) });
-                }
+            Expr::Var(variable) if usage.is_checked() && !self.set.contains(variable.id) => {
+                self.edits.push(Edit { range: end..end, text: format!("._variable(\"{}\")", variable.id) });
             }
             // It may hold a missing label, or be an argument that the caller of a macro has left out.
             Expr::Var(_) => self.allow_missing(end, usage),
             Expr::GetAttr(lookup) => {
-                self.expression(&lookup.expr, Use::Plain);
-                self.check_key('.', end - lookup.name.len()..end, end, usage);
+                if !self.check_keys(expression, usage) {
+                    self.expression(&lookup.expr, Use::Plain);
+                }
+                self.allow_missing(end, usage);
             }
             Expr::GetItem(lookup) => {
-                self.expressions([&lookup.expr, &lookup.subscript_expr], Use::Plain);
-                match &lookup.subscript_expr {
-                    Expr::Const(key) if key.value.as_str().is_some() => {
-                        self.check_key(
-                            '[',
-                            key.span().start_offset as usize..key.span().end_offset as usize,
-                            end,
-                            usage,
-                        );
-                    }
-                    // An index or a computed key is no name.
-                    _ => self.allow_missing(end, usage),
+                if !self.check_keys(expression, usage) {
+                    self.expressions([&lookup.expr, &lookup.subscript_expr], Use::Plain);
                 }
+                self.allow_missing(end, usage);
             }
             Expr::Slice(slice) => {
-                self.expression(&slice.expr, Use::Plain);
+                // A slice of an undefined value is empty.
+                self.expression(&slice.expr, if usage == Use::Optional { usage } else { Use::Tested });
                 self.expressions([&slice.start, &slice.stop, &slice.step].into_iter().flatten(), Use::Plain);
             }
             Expr::UnaryOp(operation) => match operation.op {
@@ -234,13 +197,13 @@ impl Rewriter<'_> {
                 UnaryOpKind::Neg => self.expression(&operation.expr, Use::Plain),
             },
             Expr::BinOp(operation) => {
-                let (left, right) = uses_of_operands(&operation.op, usage);
+                let (left, right) = self.uses_of_operands(&operation.op, usage);
                 self.expression(&operation.left, left);
                 self.expression(&operation.right, right);
             }
             Expr::Compare(chain) => {
-                self.expression(&chain.expr, Use::Tested);
-                self.expressions(chain.ops.iter().map(|operation| &operation.expr), Use::Tested);
+                self.expression(&chain.expr, Use::Compared);
+                self.expressions(chain.ops.iter().map(|operation| &operation.expr), Use::Compared);
             }
             Expr::IfExpr(choice) => {
                 self.expression(&choice.test_expr, Use::Tested);
@@ -248,61 +211,104 @@ impl Rewriter<'_> {
                 self.expressions(&choice.false_expr, usage);
             }
             Expr::Filter(filter) => {
-                self.expressions(&filter.expr, if filter.name == "bool" { Use::Tested } else { Use::Plain });
+                let input = match filter.name {
+                    "bool" => Use::Tested,
+                    "default" | "d" => Use::Optional,
+                    _ => Use::Plain,
+                };
+                self.expressions(&filter.expr, input);
                 self.arguments(&filter.args, Use::Plain);
             }
             Expr::Test(test) => {
-                self.expression(&test.expr, if asks_for_existence(test.name) { Use::Plain } else { Use::Assigned });
+                self.expression(&test.expr, if asks_for_existence(test.name) { Use::Optional } else { Use::Tested });
                 self.arguments(&test.args, Use::Plain);
             }
             Expr::Call(call) => {
                 self.expression(&call.expr, Use::Plain);
-                self.arguments(&call.args, Use::Assigned);
+                self.arguments(&call.args, Use::Tested);
             }
-            Expr::List(list) => self.expressions(&list.items, Use::Assigned),
-            Expr::Tuple(tuple) => self.expressions(&tuple.items, Use::Assigned),
-            Expr::Map(map) => self.expressions(map.keys.iter().chain(&map.values), Use::Assigned),
+            Expr::List(list) => self.expressions(&list.items, Use::Tested),
+            Expr::Tuple(tuple) => self.expressions(&tuple.items, Use::Tested),
+            Expr::Map(map) => self.expressions(map.keys.iter().chain(&map.values), Use::Tested),
         }
     }
 
-    /// Replaces `.key` or `["key"]`, which begins with `opening` and ends at `end`, by a filter.
-    fn check_key(&mut self, opening: char, key: Range<usize>, end: usize, usage: Use) {
-        let Some(start) = self.text.get(..key.start).and_then(|before| before.rfind(opening)) else { return };
-        let key = self.text.get(key).unwrap_or_default();
-        let key = if opening == '.' { format!("\"{key}\"") } else { key.to_owned() };
-        let text = match usage.missing() {
-            Some(missing) => format!("|_tested({key}, {missing})"),
-            None if usage == Use::Assigned => format!("|_assigned({key})"),
-            None => return,
-        };
+    /// Replaces the row of constant keys at the end of an expression by one method. Returns whether it has done so. An index or a
+    /// computed key is no name.
+    fn check_keys(&mut self, expression: &Expr<'_>, usage: Use) -> bool {
+        let end = expression.span().end_offset as usize;
+        let mut start = end;
+        let mut base = expression;
+        let mut keys = Vec::new();
+        while let Some((inner, opening, key)) = self.last_key(base) {
+            // A bracket in between ends the row.
+            if !self.text.get(base.span().end_offset as usize..start).unwrap_or_default().trim().is_empty() {
+                break;
+            }
+            keys.insert(0, key);
+            start = opening;
+            base = inner;
+        }
+        if keys.is_empty() || !usage.is_checked() {
+            return false;
+        }
+
+        self.expression(base, Use::Plain);
+        let is_own = matches!(base, Expr::Var(variable)
+            if matches!(variable.id, "nodes" | "services") && !self.set.contains(variable.id));
+        let method = if is_own { "_own_field" } else { "_field" };
+        let lines = self.text.get(start..end).unwrap_or_default().matches('\n').count();
+        // The space keeps `services.0` from becoming a number with a point.
+        let text = format!(" .{method}({}{})", keys.join(", "), "\n".repeat(lines));
         self.edits.push(Edit { range: start..end, text });
+        true
+    }
+
+    /// The parts of `x.key` or `x["key"]`: `x`, the place of the point or the bracket, and the key in quotes.
+    fn last_key<'e>(&self, expression: &'e Expr<'e>) -> Option<(&'e Expr<'e>, usize, String)> {
+        let opening = |sign, key_start| self.text.get(..key_start)?.rfind(sign);
+        match expression {
+            Expr::GetAttr(lookup) => {
+                let start = expression.span().end_offset as usize - lookup.name.len();
+                Some((&lookup.expr, opening('.', start)?, format!("\"{}\"", lookup.name)))
+            }
+            Expr::GetItem(lookup) => {
+                let Expr::Const(key) = &lookup.subscript_expr else { return None };
+                key.value.as_str()?;
+                let key = key.span().start_offset as usize..key.span().end_offset as usize;
+                Some((&lookup.expr, opening('[', key.start)?, self.text.get(key)?.to_owned()))
+            }
+            _ => None,
+        }
     }
 
     fn allow_missing(&mut self, end: usize, usage: Use) {
-        if let Some(missing) = usage.missing() {
-            self.edits.push(Edit { range: end..end, text: format!("|default({missing})") });
+        let missing = match usage {
+            Use::Plain | Use::Optional | Use::Tested => return,
+            Use::Compared => "none",
+            Use::Searched => "[]",
+        };
+        self.edits.push(Edit { range: end..end, text: format!("|_or({missing})") });
+    }
+
+    /// How an operator uses its left and its right side. `usage` is that of its result.
+    fn uses_of_operands(&self, operator: &BinOpKind, usage: Use) -> (Use, Use) {
+        use BinOpKind::{Add, Concat, Div, Eq, FloorDiv, Gt, Gte, In, Lt, Lte, Mul, Ne, Pow, Rem, ScAnd, ScOr, Sub};
+        match operator {
+            Eq | Ne | Lt | Lte | Gt | Gte => (Use::Compared, Use::Compared),
+            In => (Use::Compared, Use::Searched),
+            // A missing left side is the result.
+            ScAnd if matches!(usage, Use::Optional | Use::Compared | Use::Searched) => (usage, usage),
+            ScAnd if self.missing_and == MissingAnd::None => (Use::Compared, usage),
+            ScOr if usage == Use::Optional => (usage, usage),
+            ScAnd | ScOr => (Use::Tested, usage),
+            Add | Sub | Mul | Div | FloorDiv | Rem | Pow | Concat => (Use::Plain, Use::Plain),
         }
     }
 }
 
 impl Use {
-    /// What stands for a missing value. `None`: it stays undefined.
-    const fn missing(self) -> Option<&'static str> {
-        match self {
-            Self::Plain | Self::Assigned => None,
-            Self::Tested => Some("none"),
-            Self::Searched => Some("[]"),
-        }
-    }
-}
-
-/// How an operator uses its left and its right side. `usage` is that of its result.
-const fn uses_of_operands(operator: &BinOpKind, usage: Use) -> (Use, Use) {
-    use BinOpKind::{Add, Concat, Div, Eq, FloorDiv, Gt, Gte, In, Lt, Lte, Mul, Ne, Pow, Rem, ScAnd, ScOr, Sub};
-    match operator {
-        Eq | Ne | Lt | Lte | Gt | Gte => (Use::Tested, Use::Tested),
-        In => (Use::Tested, Use::Searched),
-        ScAnd | ScOr => (Use::Tested, usage),
-        Add | Sub | Mul | Div | FloorDiv | Rem | Pow | Concat => (Use::Plain, Use::Plain),
+    const fn is_checked(self) -> bool {
+        matches!(self, Self::Tested | Self::Compared | Self::Searched)
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct NodeView {
     metadata: Labels,
 }
 
-/// Labels or metadata: the only maps whose keys may be missing in a condition.
+/// Labels or metadata: the only maps of gossipd whose keys may be missing.
 #[derive(Debug, Clone, Serialize)]
 #[serde(transparent)]
 pub(super) struct Labels(Value);
