@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::bare::BareContainer;
 use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
@@ -83,7 +84,11 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// Returns the id of the container.
     fn create<'a>(&'a self, container: NewContainer<'a>) -> Pending<'a, Result<String>>;
 
-    /// Where a link in a container leads in the end, from its root. None: the path is no link, or is absent.
+    /// Creates a container of an image without any mount, for [`Engine::link_target`].
+    fn create_bare<'a>(&'a self, image: &'a str) -> Pending<'a, Result<BareContainer>>;
+
+    /// Where a link in a container leads in the end, from its root. None: the path is no link, or is absent. The engine mounts all
+    /// volumes of the container for it.
     fn link_target<'a>(&'a self, container: &'a str, path: &'a Path) -> Pending<'a, Result<Option<String>>>;
 
     /// Writes the files of a tar archive into a container.
@@ -228,6 +233,10 @@ impl Engine for Docker {
             let created = self.post(&path, &container.request(self.task_socket.as_deref())).await?;
             Ok(field(&created, "Id").as_str().context("Docker names no container")?.to_owned())
         })
+    }
+
+    fn create_bare<'a>(&'a self, image: &'a str) -> Pending<'a, Result<BareContainer>> {
+        Box::pin(self.bare_container(image))
     }
 
     fn link_target<'a>(&'a self, container: &'a str, path: &'a Path) -> Pending<'a, Result<Option<String>>> {

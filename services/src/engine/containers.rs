@@ -209,6 +209,8 @@ impl Docker {
         // The engine mounts the volumes for it, which can take as long as a change.
         let answer = timeout(CHANGE_TIMEOUT, asked).await.context(Unanswered(CHANGE_TIMEOUT))??;
         if answer.status == 404 {
+            // The engine says the same after `docker container prune`, and that tells nothing of the path.
+            self.container(container).await?;
             return Ok(None);
         }
         ensure!(answer.status == 200, "Docker answers {} for {}", answer.status, path.display());

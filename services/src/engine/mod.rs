@@ -9,6 +9,7 @@
 //! | [`guard`] | whether that network needs the agent's protection |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
 //! | [`mounts`], [`block_devices`], [`roots`] | the mounts and the disks of this machine; the folder and the disk behind a volume |
+//! | [`bare`] | containers without mounts, which tell the links of an image |
 //! | [`pins`] | what keeps a volume from a prune |
 //! | [`versions`] | the versions of the API that the engine takes |
 //! | [`watcher`] | the one reader of the engine's events |
@@ -20,6 +21,7 @@
 
 mod activation;
 pub(crate) mod api;
+pub(crate) mod bare;
 pub(crate) mod block_devices;
 pub(crate) mod containers;
 mod exports;
@@ -91,6 +93,7 @@ pub(crate) struct Docker {
     pub(crate) guard: Arc<Guard>,
     happened: Arc<Happened>,
     fetched: Fetched,
+    bare: bare::InUse,
     activation: Arc<std::sync::Mutex<Activation>>,
 }
 
@@ -103,6 +106,7 @@ impl Docker {
             guard: Arc::default(),
             happened: Arc::default(),
             fetched: Fetched::default(),
+            bare: bare::InUse::default(),
             activation: Arc::default(),
         }
     }

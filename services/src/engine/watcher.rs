@@ -126,6 +126,7 @@ pub(crate) async fn follow(docker: &Docker) -> Infallible {
     loop {
         if let Ok(Ok(mut lines)) = timeout(OPEN_TIMEOUT, open()).await {
             docker.happened.anything();
+            tokio::spawn(docker.clone().remove_left_bare_containers());
             while let Ok(Some(line)) = lines.next_line().await {
                 let Ok(event) = serde_json::from_str(&line) else {
                     docker.happened.anything();

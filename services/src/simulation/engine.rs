@@ -16,6 +16,7 @@ use super::operator::VOLUME;
 use super::{Shared, World};
 use crate::engine::Unanswered;
 use crate::engine::api::{Engine, Image};
+use crate::engine::bare::BareContainer;
 use crate::engine::containers::{Connection, Container, Health, Listed, Phase};
 use crate::engine::request::NewContainer;
 use crate::engine::watcher::Happened;
@@ -452,6 +453,10 @@ impl Engine for Socket {
             engine.happened.volumes.notify_one();
             Ok(format!("id of {name}"))
         }))
+    }
+
+    fn create_bare<'a>(&'a self, _: &'a str) -> Pending<'a, Result<BareContainer>> {
+        Box::pin(async { Ok(BareContainer::simulated()) })
     }
 
     fn link_target<'a>(&'a self, _: &'a str, _: &'a Path) -> Pending<'a, Result<Option<String>>> {

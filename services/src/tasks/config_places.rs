@@ -2,6 +2,9 @@
 //!
 //! A copy into a mount would replace a file of the host or of other tasks, or the mount would hide it. Both the path of a config and the
 //! target of a mount may lead through links of the image, such as `/var/run`. Only a container that exists tells them.
+//!
+//! For each question, the engine mounts all volumes of that container, and a plugin attaches its disk. So a task with mounts asks a
+//! [bare container](crate::engine::bare) of its image. It asks its own container only about copies into a volume, which has links of its own.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -47,6 +50,7 @@ pub(super) struct Configs {
     pub(super) mounted: Vec<File>,
     /// One of these would be copied if the service had the label for that.
     pub(super) is_mounted_in_volume: bool,
+    is_copied_into_volume: bool,
 }
 
 impl Configs {
@@ -64,6 +68,7 @@ impl Configs {
             copied: Vec::new(),
             mounted: Vec::new(),
             is_mounted_in_volume: false,
+            is_copied_into_volume: false,
         };
         for file in files {
             let ground = configs.holder(&normal(&file.path)).map_or(Ground::Own, |mount| mount.ground);
@@ -81,29 +86,59 @@ impl Configs {
     fn add(&mut self, file: File, ground: Ground) {
         if ground == Ground::Own || ground == Ground::Volume && self.fills_volumes {
             self.copied.push(file);
+            self.is_copied_into_volume |= ground == Ground::Volume;
         } else {
             self.mounted.push(file);
             self.is_mounted_in_volume |= ground == Ground::Volume;
         }
     }
 
-    /// Mounts the files, too, that the links of a container lead into a mount.
+    const fn has_mounts_of_spec(&self) -> bool {
+        self.mounts.len() > ENGINE_MOUNTS.len()
+    }
+
+    /// Before the container exists: mounts the files, too, that the links of the image lead into a mount.
     ///
     /// # Errors
     /// The engine does not answer, or cannot look into the container. No file has changed its way then.
-    pub(super) async fn follow_links(&mut self, engine: &dyn Engine, container: &str) -> Result<()> {
-        if self.copied.is_empty() {
+    pub(super) async fn follow_links_of_image(&mut self, engine: &dyn Engine, image: &str) -> Result<()> {
+        if self.copied.is_empty() || !self.has_mounts_of_spec() {
             return Ok(());
         }
-        let mut links = Links { engine, container, known: BTreeMap::new() };
-        for mount in self.mounts.iter_mut().skip(ENGINE_MOUNTS.len()) {
-            mount.real = links.resolve(&mount.target).await?;
+        let bare = engine.create_bare(image).await?;
+        self.follow_links(Links { engine, container: &bare.name, is_bare: true, known: BTreeMap::new() }).await
+    }
+
+    /// The same with the container of the task, if it has no volume to mount, or if a file is copied into a volume.
+    ///
+    /// # Errors
+    /// As [`Configs::follow_links_of_image`].
+    pub(super) async fn follow_links_of_container(&mut self, engine: &dyn Engine, container: &str) -> Result<()> {
+        if self.copied.is_empty() || self.has_mounts_of_spec() && !self.is_copied_into_volume {
+            return Ok(());
         }
+        self.follow_links(Links { engine, container, is_bare: false, known: BTreeMap::new() }).await
+    }
+
+    async fn follow_links(&mut self, mut links: Links<'_>) -> Result<()> {
+        // In the engine's order. A volume begins with the links of the image, and any other mount hides them.
+        let mut of_spec = Vec::from_iter(self.mounts.iter_mut().skip(ENGINE_MOUNTS.len()));
+        of_spec.sort_by_key(|mount| mount.target.components().count());
+        let mut hiding = Vec::new();
+        for mount in of_spec {
+            mount.real = links.resolve(&mount.target, &hiding).await?;
+            if mount.ground != Ground::Volume {
+                hiding.push(mount.real.clone());
+            }
+        }
+
+        // A path that has entered a mount stays there: a link of the image must not make a copy of it.
+        let hiding = Vec::from_iter(self.mounts.iter().map(|mount| mount.real.clone()));
         let mut paths = Vec::new();
         for file in &self.copied {
             // A copy replaces a link that has its name, so only its folder is resolved.
             let path = normal(&file.path);
-            let folder = links.resolve(path.parent().unwrap_or(&path)).await?;
+            let folder = links.resolve(path.parent().unwrap_or(&path), &hiding).await?;
             paths.push(folder.join(path.file_name().unwrap_or_default()));
         }
 
@@ -138,15 +173,22 @@ fn normal(path: &str) -> PathBuf {
 struct Links<'a> {
     engine: &'a dyn Engine,
     container: &'a str,
-    /// Where each path leads. For each question, the engine mounts all file systems of the container.
+    /// It lacks the mounts of the task, so it shows what they would hide.
+    is_bare: bool,
+    /// Where each path leads.
     known: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl Links<'_> {
-    async fn resolve(&mut self, path: &Path) -> Result<PathBuf> {
+    /// The path after all links. A bare container is not asked about what is below one of the `mounts`.
+    async fn resolve(&mut self, path: &Path, mounts: &[PathBuf]) -> Result<PathBuf> {
         let mut real = PathBuf::from("/");
         for name in path.iter().skip(1) {
             let next = real.join(name);
+            if self.is_bare && mounts.iter().any(|mount| real.starts_with(mount)) {
+                real = next;
+                continue;
+            }
             real = match self.known.get(&next) {
                 Some(known) => known.clone(),
                 None => {

@@ -304,16 +304,15 @@ impl TaskContainer {
             secret.append(&mut plain);
         }
         let mut configs = Configs::new(task, plain);
+        let followed = configs.follow_links_of_image(&*self.access.engine, &task.spec.image).await;
+        self.mount_unless(followed, &mut configs);
         let creating = self.create_with(task, &secret, &configs, place, address);
         let (created, ()) = tokio::join!(creating, self.announce(address));
         let mut container = created?;
 
         let mounted_before = configs.mounted.len();
-        if let Err(error) = configs.follow_links(&*self.access.engine, &container).await {
-            // A mount harms no other file. And the start fails with the reason that the engine has not told, such as a volume that is away.
-            tracing::warn!("task {}: its configs are mounted: {error:#}", self.name);
-            configs.mounted.append(&mut configs.copied);
-        }
+        let followed = configs.follow_links_of_container(&*self.access.engine, &container).await;
+        self.mount_unless(followed, &mut configs);
         if configs.mounted.len() > mounted_before {
             // The mounts of a container are fixed.
             self.access.engine.remove(&container).await?;
@@ -324,6 +323,15 @@ impl TaskContainer {
             self.access.engine.copy_files(&container, &archive).await?;
         }
         Ok(container)
+    }
+
+    /// Mounts all configs if their links are not known. A mount harms no other file. And the start fails with the reason that the engine
+    /// has not told, such as a volume that is away.
+    fn mount_unless(&self, followed: Result<()>, configs: &mut Configs) {
+        if let Err(error) = followed {
+            tracing::warn!("task {}: its configs are mounted: {error:#}", self.name);
+            configs.mounted.append(&mut configs.copied);
+        }
     }
 
     /// Creates the container, with the files that are mounted. Returns its id.

@@ -224,6 +224,10 @@ fn config_at_a_mount_of_the_engine_or_behind_a_link_is_read_and_the_file_of_the_
         std::os::unix::fs::symlink("../run", dir.join("linked/var/run")).unwrap();
         std::os::unix::fs::symlink("/dev/shm", dir.join("linked/shm")).unwrap();
         std::os::unix::fs::symlink("/run", dir.join("linked/var/lib/deep")).unwrap();
+        // The bind mount at /run hides this link.
+        std::os::unix::fs::symlink("/etc", dir.join("linked/run/sub")).unwrap();
+        fs::create_dir(dir.join("site/sub")).unwrap();
+        fs::write(dir.join("site/sub/app.conf"), "own").unwrap();
         let image = pack("/bin/busybox".as_ref(), &dir.join("linked"));
         engines[0].run(&format!("import -c 'ENTRYPOINT [\"/bin/busybox\"]' -c 'VOLUME /opt' {image} linked"));
         fs::write(dir.join("site/app.conf"), "own").unwrap();
@@ -239,6 +243,7 @@ fn config_at_a_mount_of_the_engine_or_behind_a_link_is_read_and_the_file_of_the_
             ("memory", String::new(), "/dev/shm/app.conf"),
             ("link-to-engine", String::new(), "/shm/app.conf"),
             ("link-in-config", bind("/run"), "/var/run/app.conf"),
+            ("hidden-link", bind("/run"), "/var/run/sub/app.conf"),
             ("link-in-mount", bind("/var/lib/deep"), "/run/app.conf"),
         ] {
             let copies = "--config source=second,target=/etc/app/copy --config source=third,target=/opt/copy";
@@ -248,9 +253,46 @@ fn config_at_a_mount_of_the_engine_or_behind_a_link_is_read_and_the_file_of_the_
             wait_for_replicas(&swarm[0], name, "1/1");
             assert_eq!(exec(engines, name, &format!("/bin/busybox cat {target}")), "# config", "{name}");
             assert_eq!(fs::read_to_string(dir.join("site/app.conf")).unwrap(), "own", "{name}");
+            assert_eq!(fs::read_to_string(dir.join("site/sub/app.conf")).unwrap(), "own", "{name}");
             // The other configs are no mounts.
             exec(engines, name, "/bin/busybox sed -i s/config/changed/ /etc/app/copy /opt/copy");
         }
+    });
+}
+
+#[test]
+fn start_with_a_config_mounts_a_volume_twice_and_leaves_no_other_container_or_volume() {
+    on_three_machines(present_programs(), |machines| {
+        let machine = &mut machines[0];
+        let dir = machine.host.dir.clone();
+        fs::create_dir_all(dir.join("database/opt")).unwrap();
+        let image = pack("/bin/busybox".as_ref(), &dir.join("database"));
+        machine.engine.run(&format!("import -c 'ENTRYPOINT [\"/bin/busybox\"]' -c 'VOLUME /opt' {image} database"));
+        fs::write(dir.join("config"), "# config").unwrap();
+        machine.swarm.docker(&format!("config create settings {}", dir.join("config").display()));
+        let options = "--detach --stop-signal KILL --constraint node.hostname==swarm1 \
+            --mount source=rows,target=/var/lib/db/data --config source=settings,target=/etc/db/db.conf";
+        machine.swarm.docker(&format!("service create --name db {options} database sleep 1000"));
+        wait_for_replicas(&machine.swarm, "db", "1/1");
+
+        // A plugin attaches its disk for each mount: one for the copy, and one for the start.
+        let events = |filters: &str| {
+            let until = machine.sh("date +%s.%N");
+            let filters = format!("--since 1 --until {} --filter type=volume {filters}", until.trim());
+            machine.engine.run(&format!("events {filters}"))
+        };
+        let mounts = events("--filter event=mount --filter volume=rows");
+        assert!((1..=2).contains(&mounts.lines().count()), "{mounts}");
+        let created = events("--filter event=create");
+        assert_eq!(created.lines().filter(|line| !line.contains(" rows ")).count(), 1, "the task's /opt: {created}");
+
+        // As after a crash in the middle of a start.
+        machine.engine.run("create --name gossipd-links-left database true");
+        machine.install(present_programs());
+        wait_for("the task alone", || {
+            let names = machine.engine.run("ps --all --format '{{.Names}}'");
+            if names.lines().count() == 1 && names.starts_with("db.1.") { Ok(()) } else { Err(names) }
+        });
     });
 }
 
