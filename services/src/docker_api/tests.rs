@@ -541,6 +541,26 @@ async fn stored_values_that_a_client_cannot_read_are_in_no_list() {
 }
 
 #[tokio::test]
+async fn config_at_resolv_conf_gets_a_warning_at_create_and_update() {
+    let agent = Agent::start_manager().await;
+    let (_, config) = agent.ask("POST /configs/create", &json!({ "Name": "resolver", "Data": "eA==" })).await;
+    let spec = |target: &str| {
+        let configs = json!([{ "ConfigID": config["ID"], "ConfigName": "resolver", "File": { "Name": target, "UID": "0", "GID": "0", "Mode": 292 } }]);
+        json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": { "Image": "nginx", "Configs": configs } } })
+    };
+    let warns = |(status, answer): (u16, Value)| {
+        assert!(status < 300, "{answer}");
+        answer["Warnings"].to_string().contains("config resolver replaces /etc/resolv.conf")
+    };
+    assert!(warns(agent.ask("POST /services/create", &spec("/etc/resolv.conf")).await));
+    for (target, expected) in [("/etc/resolv.conf.new", false), ("etc/resolv.conf", true)] {
+        let line =
+            format!("POST /services/web/update?version={}", agent.get("/services/web").await["Version"]["Index"]);
+        assert_eq!(warns(agent.ask(&line, &spec(target)).await), expected, "{target}");
+    }
+}
+
+#[tokio::test]
 async fn change_of_the_mode_is_refused_and_an_unknown_label_of_gossipd_gets_a_warning() {
     let agent = Agent::start_manager().await;
     let mut spec = json!({ "Name": "web", "Labels": { "gossipd.wieght": "2", "gossipd.weight": "2" }, "Mode": { "Global": {} },

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use gossipd::api::{PUBLISH_ADDRESS_LABEL, check_publish_agents};
 use gossipd::record::network::{Protocol, PublishMode};
@@ -145,8 +146,26 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     });
     let labels =
         unknown_labels(&content, stored).map(|key| format!("label {key} has no effect: this version does not know it"));
-    let warnings = findings.warnings(|name| parameters.contains(name)).chain(idle).chain(labels).collect();
+    let warnings = findings
+        .warnings(|name| parameters.contains(name))
+        .chain(idle)
+        .chain(labels)
+        .chain(own_resolver(&spec))
+        .collect();
     Ok(Checked { content, spec, warnings })
+}
+
+/// A config at `/etc/resolv.conf` hides the engine's file, as on a Swarm, and with it the way to the names of services.
+fn own_resolver(spec: &ServiceSpec) -> Option<String> {
+    let is_resolver = |target: &str| Path::new("/").join(target) == Path::new("/etc/resolv.conf");
+    let config = spec.configs.iter().find(|config| is_resolver(&config.target))?;
+    // In the network of the host, a task has no names of services anyway.
+    (!spec.membership.uses_host_network()).then(|| {
+        format!(
+            "config {} replaces /etc/resolv.conf; tasks find the names of services only if it has the line 'nameserver 127.0.0.11'",
+            config.name
+        )
+    })
 }
 
 /// Clients send the platforms of an image only when they have asked its registry. Without them, the same image would replace all tasks.
