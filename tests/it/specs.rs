@@ -494,6 +494,8 @@ fn several_registers_are_set_together_or_not_at_all() {
         (0, beside_a(json!({ "name": "b", "value": "2", "if_version": 0 })), 409, "register b does not have version 0"),
         (0, beside_a(json!({ "name": "b", "value": "x".repeat(513) })), 400, "up to 512 bytes"),
         (0, beside_a(json!({ "name": "a", "value": "3" })), 400, "twice"),
+        (0, beside_a(json!({ "name": "b", "if_version": b["version_string"] })), 400, "has if_version but no value"),
+        (0, beside_a(json!({ "name": "b", "vaule": "2" })), 400, "unknown field `vaule`"),
         (0, json!([]), 400, "expected 1 to 128"),
         (0, full(129), 400, "expected 1 to 128"),
         (1, beside_a(json!({ "name": "b", "value": "2" })), 409, "not-manager"),
@@ -502,6 +504,12 @@ fn several_registers_are_set_together_or_not_at_all() {
         assert!(refused.status == status && refused.body.contains(text), "{refused:?}");
         assert_eq!([value(&nodes[node], "a"), value(&nodes[node], "b")], ["1", "1"]);
     }
+
+    // A guard.
+    let guarded =
+        post(&nodes[0], beside_a(json!({ "name": "b", "value": "1", "if_version": b["version_string"] }))).json();
+    let b = &guarded["registers"][1];
+    assert_eq!([value(&nodes[1], "a"), value(&nodes[1], "b")], ["2", "1"]);
 
     let changed = post(&nodes[0], beside_a(json!({ "name": "b", "value": null, "if_version": b["version_string"] })));
     assert_eq!(changed.status, 200, "{changed:?}");

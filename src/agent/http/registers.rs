@@ -19,6 +19,9 @@ use gossipd_core::node::SpecChange;
 use gossipd_core::record::spec::{Hlc, SpecField, SpecKey, SpecValue, Subject};
 use gossipd_core::reserved::reserved_prefix;
 use gossipd_core::wire::signed_spec::SignedSpec;
+use serde::de::{Error as _, IgnoredAny};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
@@ -85,13 +88,14 @@ async fn set_register(
 /// Set or delete several registers. Only on managers.
 ///
 /// The manager stores all of them in one write to its disk. If it refuses one, as for its `if_version`, it writes none. Other nodes and
-/// subscribers get them one by one. All else is as for a single register.
+/// subscribers get them one by one. An entry with `if_version` needs `value`: `null` deletes the register, and a guard writes the present
+/// value again. All else is as for a single register.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/registers", request_body = RegistersRequest,
     responses((status = 200, description = "Set.", body = RegistersResponse), openapi::OfSpec)))]
 async fn set_registers(
     State(daemon): App,
     _: MayWrite,
-    Body(request): Body<RegistersRequest>,
+    Body(Unambiguous(request)): Body<Unambiguous>,
 ) -> Answer<RegistersResponse> {
     let RegistersRequest { registers, wait } = request;
     if !(1..=REGISTERS_AT_ONCE_MAX).contains(&registers.len()) {
@@ -105,6 +109,31 @@ async fn set_registers(
             .problem(format!("the request has register {name:?} twice: name each register once")));
     }
     write(daemon.member()?, registers, wait).await
+}
+
+/// A request in which no entry has `if_version` without `value`. Users of Consul mean a guard by that, and it would delete the register.
+/// [`RegisterChange`] cannot tell an absent value from `null`, so the text is read twice.
+struct Unambiguous(RegistersRequest);
+
+impl<'de> Deserialize<'de> for Unambiguous {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Keys {
+            registers: Vec<BTreeMap<String, IgnoredAny>>,
+        }
+
+        let text = Box::<RawValue>::deserialize(deserializer)?;
+        let request: RegistersRequest = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
+        let keys: Keys = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
+        for (RegisterChange { name, if_version, .. }, keys) in request.registers.iter().zip(keys.registers) {
+            if if_version.is_some() && !keys.contains_key("value") {
+                return Err(D::Error::custom(format!(
+                    "register {name:?} has if_version but no value; as a guard, give it its present value; to delete it, write \"value\": null"
+                )));
+            }
+        }
+        Ok(Self(request))
+    }
 }
 
 /// Writes registers as soon as this node can compare their versions.
