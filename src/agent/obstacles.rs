@@ -199,6 +199,8 @@ impl Machine<'_> {
         let Some(source) = &self.settings.join_token else { return Ok(()) };
         let place = match source {
             TokenSource::Variable(_) => "GOSSIPD_JOIN_TOKEN".to_owned(),
+            // A pipe would block until its writer comes, and then the daemon would miss the token.
+            TokenSource::File(path) if path.metadata().is_ok_and(|file| !file.is_file()) => return Ok(()),
             TokenSource::File(path) => match access(path, AccessFlags::R_OK).map_err(io::Error::from) {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !self.runs_as_this_user() => {
                     return Ok(());

@@ -29,6 +29,7 @@ fn setting_that_does_not_fit_this_machine_is_a_warning_and_fails_with_strict() {
     let taken = taken.local_addr().unwrap();
     let free = format!("{ip}:{}", free_port(ip));
     fs::write(node.dir().join("token"), "PASTE-THE-TOKEN-HERE").unwrap();
+    fs::write(node.dir().join("large"), vec![0; 2 << 20]).unwrap();
     let join = |file: &str| format!("join.remotes = ['{ip}']\njoin.token_file = '{file}'");
 
     for (config, words) in [
@@ -36,7 +37,7 @@ fn setting_that_does_not_fit_this_machine_is_a_warning_and_fails_with_strict() {
         (format!("services_dir = '{dir}/servcies.d'"), "servcies.d"),
         (join(&format!("{dir}/token")), "join.token_file"),
         (join(&format!("{dir}/tokne")), "tokne"),
-        (join("/dev/zero"), "larger than 1 MiB"),
+        (join(&format!("{dir}/large")), "larger than 1 MiB"),
         (format!("metrics.listen = '{taken}'"), "metrics.listen"),
         (format!("dns.listen = '{taken}'"), "dns.listen"),
         (format!("metrics.listen = '{free}'\ndns.listen = '{free}'"), "dns.listen"),
@@ -49,6 +50,24 @@ fn setting_that_does_not_fit_this_machine_is_a_warning_and_fails_with_strict() {
     node.set_config(&format!("dns.listen = '{free}'"));
     validate(&node, &["--strict"]).ok();
     assert!(!node.state_dir().exists() && !node.socket().exists());
+}
+
+#[test]
+fn token_file_that_is_a_pipe_is_left_to_the_daemon() {
+    let manager = Node::started("manager");
+    manager.init();
+    let mut node = Node::new("one");
+    let pipe = node.dir().join("token");
+    Output::of(command("mkfifo").arg(&pipe)).ok();
+    node.set_config(&format!("join.remotes = ['{}']\njoin.token_file = '{}'", manager.addr(), pipe.display()));
+
+    // The writer waits for the first reader. If that were `validate`, the daemon would get no token.
+    let token = manager.token("worker");
+    let writer = std::thread::spawn(move || fs::write(pipe, token).unwrap());
+    validate(&node, &["--listen-addr", &format!("{}:{}", node.ip, free_port(node.ip)), "--strict"]).ok();
+    assert!(!writer.is_finished());
+    node.start();
+    wait_for_output(&manager, &["members"], " one ");
 }
 
 #[test]
