@@ -57,7 +57,7 @@ fn validate_names_each_slip_and_accepts_its_remedy() {
     let (config, service) = ("gossipd.toml", "services.d/web.toml");
     let web = |more: &str| format!("{WEB}{more}");
     let check = "check = 'tcp://127.0.0.1:80'\n";
-    let cases: [(&str, String, i32, &str, String); 10] = [
+    let cases: [(&str, String, i32, &str, String); 11] = [
         (
             config,
             "[labels]\nforget_after = '10m'".into(),
@@ -83,6 +83,13 @@ fn validate_names_each_slip_and_accepts_its_remedy() {
             web("labels = { \"a.b\" = 'c' }"),
         ),
         (service, web("labels.a.b = 'c'"), 78, "needs quotes: \"a.b\"", web("labels.\"a.b\" = 'c'")),
+        (
+            service,
+            web("labels = { 'gossipd.monitor' = 'no' }"),
+            0,
+            "web.toml:1: label gossipd.monitor=no has no effect",
+            web("labels = { 'gossipd.monitor' = 'false' }"),
+        ),
         (service, web("check = 'ftp://x'"), 78, "web.toml:1: ", web(check)),
         (service, web("prefer = 'rack'"), 78, "web.toml:1: ", web("prefer = 'zone'\nlabels = { weight = 'heavy' }")),
         (service, WEB.replace("web", "w b"), 78, "\"w b\"", web("")),
@@ -116,6 +123,17 @@ fn daemon_logs_slips_and_registers_the_services() {
         node.wait_for_log(&["WARN", words]);
     }
     node.ctl(&["endpoint", "inspect", "web"]).ok();
+}
+
+#[test]
+fn endpoint_add_warns_of_a_monitor_label_without_effect() {
+    let node = Node::started("one");
+    node.init();
+    for (value, warns) in [("no", true), ("False", true), ("false", false), ("true", false)] {
+        let output =
+            node.ctl(&["endpoint", "add", "web", "--port", "80", "--label", &format!("gossipd.monitor={value}")]);
+        assert!(output.code == 0 && output.stderr.contains("write gossipd.monitor=false") == warns, "{output:?}");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use gossipd_client::api::check_traffic_labels;
 use gossipd_core::record::dns_problem;
 use gossipd_core::record::network::{Cidr, HOST_NETWORK};
+use gossipd_core::reserved::idle_monitor_label;
 
 use super::files::{self, Registration};
 use crate::agent::convert::parse_endpoint;
@@ -68,6 +69,7 @@ fn doubts(service: &Registration, has_label_table: bool) -> Vec<String> {
     let mut doubts = Vec::new();
     let name = service.spec.service.as_ref().map(|service| service.name.as_str()).unwrap_or_default();
     doubts.extend(dns_problem(name).map(|why| format!("DNS cannot have the service {name:?}, because {why}")));
+    doubts.extend(idle_monitor_label(&service.spec.labels));
 
     // A valid entry has its name and its port, so labels with these keys are meant.
     let has_slipped =

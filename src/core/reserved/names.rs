@@ -188,6 +188,12 @@ pub fn reserved_prefix(register: &str) -> Option<&str> {
     own.any(|name| name.text.split('/').next() == Some(first)).then_some(first)
 }
 
+/// A warning if the [`MONITOR_LABEL`] of an endpoint has a value without effect, such as `no`.
+pub fn idle_monitor_label(labels: &std::collections::BTreeMap<String, String>) -> Option<String> {
+    let value = labels.get(MONITOR_LABEL).filter(|value| value.parse::<bool>().is_err())?;
+    Some(format!("label {MONITOR_LABEL}={value} has no effect; to exempt the endpoint, write {MONITOR_LABEL}=false"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,6 +17,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use gossipd_core::reserved::idle_monitor_label;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -175,6 +176,9 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
     };
     if let Some(why) = dns_problem(service) {
         warn(&format!("DNS cannot have the service {service:?}, because {why}"));
+    }
+    if let Some(warning) = idle_monitor_label(&spec.labels) {
+        warn(&warning);
     }
     let client = Client::connect(socket).await?;
     check_agents(&client, std::slice::from_ref(&spec)).await?;
