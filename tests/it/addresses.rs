@@ -104,7 +104,7 @@ fn join_command_printed_by_init_works_on_a_host_with_several_addresses() {
 
 #[test]
 #[ignore = "needs root and tools"]
-fn node_returns_from_a_floating_address_to_its_own_also_after_a_restart() {
+fn node_returns_from_a_floating_address_to_its_own_but_not_after_a_restart() {
     let Some([manager, mut worker]) = two_machines() else { return };
     manager.node.ctl(&["init", "--advertise-addr", "eth1"]).ok();
     let token = manager.node.token("worker");
@@ -116,16 +116,20 @@ fn node_returns_from_a_floating_address_to_its_own_also_after_a_restart() {
 
     worker.namespace.sh("echo 1 >/proc/sys/net/ipv4/conf/eth1/promote_secondaries");
     worker.add_address("eth1", "10.130.0.100/16");
-    for restarts in [false, true] {
-        worker.namespace.run("ip addr del 10.130.0.2/16 dev eth1");
-        wait_until_served_at("10.130.0.100");
-        if restarts {
-            worker.node.terminate_and_restart();
-        }
-        worker.add_address("eth1", "10.130.0.2/16");
-        wait_until_served_at("10.130.0.2");
-        assert_eq!(worker.addresses(), both("10.130.0.2:7946"));
-    }
+    worker.namespace.run("ip addr del 10.130.0.2/16 dev eth1");
+    wait_until_served_at("10.130.0.100");
+    worker.add_address("eth1", "10.130.0.2/16");
+    wait_until_served_at("10.130.0.2");
+    assert_eq!(worker.addresses(), both("10.130.0.2:7946"));
+
+    // Now the machine is renumbered, and its former address floats.
+    worker.namespace.run("ip addr del 10.130.0.2/16 dev eth1");
+    wait_until_served_at("10.130.0.100");
+    worker.node.terminate_and_restart();
+    worker.add_address("eth1", "10.130.0.2/16");
+    // Nothing tells of a check that has changed nothing. The daemon checks every 2 s.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    assert_eq!(worker.addresses(), both("10.130.0.100:7946"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! An address that the operator named by its interface, or that the daemon chose, can change while the daemon runs
 //! (DHCP). Then the node announces the new address, and sockets on the old one are bound again. An IP address that the
-//! operator named is never changed. The node returns to an address that [it has lost](super::lost_addresses).
+//! operator named is never changed. For some minutes, the node returns to an address that [it has lost](super::lost_addresses).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -273,14 +273,13 @@ impl AddressWatch {
         // An error is logged once, not at every check.
         let mut logged = String::new();
         let in_use = *lock(&self.addresses);
-        let mut lost = LostAddresses::at_start(&self.trust.stored().interfaces, &in_use.ips());
-        lost.stayed(&in_use.ips(), &interface_addrs());
-        self.store(&in_use, &lost).await;
+        let mut lost = LostAddresses::new(interface_addrs());
+        self.store(&in_use).await;
         loop {
             sleep(CHECK_INTERVAL).await;
             let now = *lock(&self.addresses);
             let system = interface_addrs();
-            let error = match self.config.moved(&now, &system, &lost.addresses()) {
+            let error = match self.config.moved(&now, &system, &lost.addresses(Instant::now())) {
                 Ok(None) => {
                     lost.stayed(&now.ips(), &system);
                     String::new()
@@ -288,7 +287,7 @@ impl AddressWatch {
                 Ok(Some(found)) => match self.move_to(now, found).await? {
                     Ok(()) => {
                         lost.moved(&now.ips(), &found.ips(), &system, Instant::now());
-                        self.store(&found, &lost).await;
+                        self.store(&found).await;
                         String::new()
                     }
                     Err(error) => error.to_string(),
@@ -306,11 +305,10 @@ impl AddressWatch {
         }
     }
 
-    /// Stores the addresses in use, with their interfaces, for a start at which an interface has none yet. The lost addresses follow.
-    async fn store(&self, in_use: &Addresses, lost: &LostAddresses) {
+    /// Stores the addresses in use, with their interfaces, for a start at which an interface has none yet.
+    async fn store(&self, in_use: &Addresses) {
         let mut found = interface_addrs();
         found.retain(|address| in_use.ips().contains(&address.ip));
-        found.extend(lost.addresses());
         if let Err(error) = self.trust.note_interfaces(found).await {
             tracing::warn!(%error, "the addresses of this machine's interfaces are not stored");
         }
@@ -481,23 +479,24 @@ mod tests {
         assert_eq!(config.moved(&now, &system(&[("eth1", "10.0.0.1"), ("eth1", "2001:db8::1")]), &[]), Ok(None));
     }
 
-    /// Each step has the last bytes of the addresses of `eth1`, an hour after the step before. `later` is a day. Returns the address in
+    /// Each step has the last bytes of the addresses of `eth1`, 10 s after the step before. `later` is a day, and `4m` four minutes. Returns the address in
     /// use after each step.
     fn followed(config: &AddressConfig, steps: &str) -> String {
         let first = system(&[("eth1", "10.0.0.1")]);
         let mut now = config.resolve_among(&first).unwrap();
-        let mut lost = LostAddresses::at_start(&first, &now.ips());
+        let mut lost = LostAddresses::new(first);
         let mut time = Instant::now();
         let mut used = Vec::new();
         for step in steps.split(", ") {
-            time += Duration::from_secs(if step == "later" { 86_400 } else { 3_600 });
-            if step == "later" {
+            let pause = [("later", 86_400), ("4m", 240)].into_iter().find(|(name, _)| *name == step);
+            time += Duration::from_secs(pause.map_or(10, |(_, seconds)| seconds));
+            if pause.is_some() {
                 continue;
             }
             let address =
                 |byte: &str| Some(InterfaceAddr { name: "eth1".into(), ip: format!("10.0.0.{byte}").parse().ok()? });
             let present: Vec<_> = step.split(' ').filter_map(address).collect();
-            match config.moved(&now, &present, &lost.addresses()) {
+            match config.moved(&now, &present, &lost.addresses(time)) {
                 Ok(Some(found)) => {
                     lost.moved(&now.ips(), &found.ips(), &present, time);
                     now = found;
@@ -518,26 +517,20 @@ mod tests {
             // 100 floats.
             for (steps, expected) in [
                 ("1 100, 100, 100 1, 1 100, 1, 1 100", "1 100 1 1 1 1"),
-                ("none, 100, later, 100 1", "1 100 1"),
+                ("none, 100, 4m, 100 1", "1 100 1"),
                 ("1 100, 100, 1, 1 100", "1 100 1 1"),
                 // The lease comes back with another address.
                 ("1 100, 100, 100 2, 2, 2 100", "1 100 100 2 2"),
                 // The machine is renumbered first, at once or with an overlap.
                 ("2, 2 100, 100, 100 2", "2 2 100 2"),
+                // Its former address floats now.
+                ("1 2, 2, 4m, 4m, 2 1, 2, 1 2", "1 2 2 2 2"),
+                ("2, 4m, 4m, 1 2", "2 2"),
                 ("1 2, 2, later, 2 100, 100, 100 2", "1 2 2 100 2"),
             ] {
                 assert_eq!(followed(&config, steps), expected, "{steps} with {config:?}");
             }
         }
-    }
-
-    #[test]
-    fn lost_address_outlasts_a_restart_until_the_node_uses_it_again() {
-        let stored = system(&[("eth1", "10.0.0.100"), ("eth1", "10.0.0.1")]);
-        let lost = |stored, in_use: &str| LostAddresses::at_start(stored, &[in_use.parse().unwrap()]).addresses();
-        assert_eq!(lost(&stored, "10.0.0.100"), stored[1..]);
-        assert_eq!(lost(&stored[1..], "10.0.0.100"), stored[1..]);
-        assert_eq!(lost(&stored, "10.0.0.1"), []);
     }
 
     #[test]

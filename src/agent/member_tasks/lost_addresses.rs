@@ -2,18 +2,24 @@
 //!
 //! While the lease of an interface lapses, a floating address may be the only one that is left. The node moves there, as it cannot tell
 //! that from a renumbering. So it remembers the address that it has left: one for each interface and family.
+//!
+//! After a renumbering, the former address may become the floating address. So the way back is open only for [`RETURN_TIME`], and nothing is
+//! stored.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use crate::agent::net::addresses::InterfaceAddr;
 
+/// How long after a move the node goes back.
+const RETURN_TIME: Duration = Duration::from_secs(300);
 /// After so long, a second address that the node has moved to counts as its own.
 const SETTLED: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
 struct Lost {
     address: InterfaceAddr,
+    left_at: Instant,
     /// When the node moved to an address that the interface had beside this one, and that is therefore likely to float.
     borrowed_at: Option<Instant>,
 }
@@ -30,17 +36,15 @@ fn is_same_place(a: &InterfaceAddr, b: &InterfaceAddr) -> bool {
 }
 
 impl LostAddresses {
-    /// Reads the stored addresses of the interfaces, where a lost address is the last one of its interface and family.
-    pub(super) fn at_start(stored: &[InterfaceAddr], in_use: &[IpAddr]) -> Self {
-        let is_last = |address| stored.iter().rfind(|other| is_same_place(address, other)) == Some(address);
-        let lost = stored.iter().filter(|address| is_last(*address) && !in_use.contains(&address.ip));
-        let lost = lost.map(|address| Lost { address: address.clone(), borrowed_at: None });
-        let whole = stored.iter().filter(|address| in_use.contains(&address.ip));
-        Self { lost: lost.collect(), whole: whole.cloned().collect() }
+    /// `system` has the addresses of the machine.
+    pub(super) const fn new(system: Vec<InterfaceAddr>) -> Self {
+        Self { lost: Vec::new(), whole: system }
     }
 
-    pub(super) fn addresses(&self) -> Vec<InterfaceAddr> {
-        self.lost.iter().map(|lost| lost.address.clone()).collect()
+    /// The addresses that the node goes back to.
+    pub(super) fn addresses(&self, now: Instant) -> Vec<InterfaceAddr> {
+        let recent = self.lost.iter().filter(|lost| now.duration_since(lost.left_at) < RETURN_TIME);
+        recent.map(|lost| lost.address.clone()).collect()
     }
 
     /// The node keeps its addresses.
@@ -63,7 +67,11 @@ impl LostAddresses {
                 Some(lost) if lost.borrowed_at.is_some_and(is_recent) => self.lost.push(lost),
                 _ => {
                     let was_beside = whole.iter().any(|had| is_same_place(had, left) && in_use.contains(&had.ip));
-                    self.lost.push(Lost { address: left.clone(), borrowed_at: was_beside.then_some(now) });
+                    self.lost.push(Lost {
+                        address: left.clone(),
+                        left_at: now,
+                        borrowed_at: was_beside.then_some(now),
+                    });
                 }
             }
         }

@@ -183,13 +183,12 @@ impl AddrSpec {
         Ok(Self { host: Host::Ip(ip), port: self.port })
     }
 
-    /// The first of these addresses that its interface has. It stays as it is if the interface has none of them, or if it has a choice
-    /// of its own.
+    /// The first of these addresses that its interface has. It stays as it is if the interface has none of them.
     pub(crate) fn preferring(&self, mut wanted: impl Iterator<Item = IpAddr>, system: &[InterfaceAddr]) -> Self {
         let name = match &self.host {
             Host::Interface(name) => name,
-            Host::Chosen(chosen) if !system.contains(chosen) => &chosen.name,
-            Host::Ip(_) | Host::Chosen(_) => return self.clone(),
+            Host::Chosen(chosen) => &chosen.name,
+            Host::Ip(_) => return self.clone(),
         };
         let found = wanted.find_map(|ip| system.iter().find(|address| address.name == *name && address.ip == ip));
         found.map_or_else(|| self.clone(), |address| Self { host: Host::Chosen(address.clone()), port: self.port })

@@ -349,8 +349,8 @@ pub(crate) struct StoredCluster {
     pub certificate_expires_at_ms: u64,
     /// The data-path address with which this node's attachments were written.
     pub data_path: Option<IpAddr>,
-    /// The addresses that this node's interfaces had last. A further address of the same interface and family is one that the node
-    /// has had to leave, and returns to. Earlier versions read only the first.
+    /// The addresses that this node's interfaces had last. Only the first address of an interface and family counts: gossipd 0.8.0
+    /// appends one that the node has left.
     #[serde(default)]
     pub interfaces: Vec<InterfaceAddr>,
     /// Only on managers.
