@@ -1,7 +1,7 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.7.0/bin 0.7.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.8.0/bin 0.8.0
 #
 # Needs root, a loop device, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
 # wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes five minutes.
@@ -152,6 +152,7 @@ api 1 POST /v1/members/swarm2/update '{"role": "worker"}'
 api 1 PUT /v1/registers/example '{"value": "web=3", "if_version": 0, "reason": "deploy"}'
 api 1 PUT /v1/registers/deleted '{"value": "x"}'
 api 1 PUT /v1/registers/deleted '{"value": null}'
+api 1 POST /v1/registers '{"registers": [{"name": "release", "value": "v8", "if_version": 0, "reason": "deploy"}, {"name": "canary", "value": null}], "wait": "5s"}'
 api 1 PUT /v1/self/metadata '{"metadata": {"rack": "7"}}'
 api 1 POST /v1/join-tokens/worker/rotate '{"max_uses": 5, "expires": "175200h"}'
 for node in 1 2; do api $node POST /v1/networks/blue/attach "{\"mac\": \"02:42:0a:00:09:0$node\", \"wait\": \"5s\"}"; done
@@ -166,6 +167,13 @@ endpoint 1 shop
 endpoint 2 other
 api 2 POST /v1/endpoints/other.1/remove
 endpoint 2 db
+# Each node has one address before the other node. So for one of the addresses, only its claim tells the owner, whatever the ids are.
+for node in 1 2; do api $node POST /v1/networks/claimed/attach '{"wait": "5s"}'; done
+claim() { api "$1" POST /v1/networks/claimed/endpoints "{\"wait\": \"5s\", \"set\": [{\"task\": \"$2\", \"addresses\": [\"$3/24\"]}]}"; }
+claim 1 first.1 10.0.8.1
+claim 2 first.2 10.0.8.2
+claim 2 later.2 10.0.8.1
+claim 1 later.1 10.0.8.2
 for action in fail pass 'fail?reason=full' pass disable enable; do api 1 POST "/v1/endpoints/shop.1/$action"; done
 get 1 /v1/lease "${json[@]}" '{"network": "blue", "endpoints": [{"task": "leased"}], "grace": "1s"}' >"$out/lease.ndjson" &
 get 1 /v1/leader "${json[@]}" '{"term": 7}' >$run/leader &
@@ -273,10 +281,12 @@ await "get 1 /v1/status/services | grep paused | grep rolled-back"
 # A config within a mount. Its task has a file of its own in the state directory of the agent.
 swarm service create --quiet --name site --mount type=volume,source=site,target=/site --config source=greeting,target=/site/greeting \
   busybox /busybox sleep 10000
+# A port of its node, which the record of the task has.
+swarm service create --quiet --name direct --publish mode=host,published=8443,target=80 busybox /busybox httpd -f -p 80
 for path in /nodes /nodes/self /info /swarm /services /services/web '/services/web?insertDefaults=true' '/services?filters={"name":["web"]}' \
   /tasks '/tasks?filters={"service":{"web":true}}' '/configs?filters={"name":["greeting"]}' /configs/greeting /networks/front \
   /networks/inner /networks/sealed /services/store /services/batch '/services?status=true&filters={"name":["batch"]}' \
-  /services/paused /services/reverted /services/retried /services/site /secrets /secrets/password /services/none; do
+  /services/paused /services/reverted /services/retried /services/site /services/direct /secrets /secrets/password /services/none; do
   engine GET "$path"
 done
 engine POST /services/create '{"Name": "web"}'
@@ -285,7 +295,7 @@ engine POST /services/create '{"Name": "web"}'
 for path in self status health members members/swarm2 specs registers/example networks networks/blue networks/blue/seen endpoints \
   endpoints/shop.1 join-tokens join-tokens/worker ca discovery/prometheus 'discovery/prometheus?service=web' members/none \
   'members?status=lost' 'endpoints?service=shop&near=true' cluster/settings status/services \
-  status/profile status/volumes 'endpoints?service=shop&last_resort=true' applied; do
+  status/profile status/volumes 'endpoints?service=shop&last_resort=true' applied networks/claimed; do
   api 1 GET "/v1/$path"
 done
 api 1 POST /v1/doctor '{}'
@@ -392,14 +402,16 @@ service near 5 --mount source=rows,target=/rows --secret password
 service reader 5 --mount source=static,target=/static,readonly
 # A volume on a disk of its own. The disk ends with the mounts of its machine.
 truncate -s 32M $group/5/disk.img
-mkfs.ext4 -q $group/5/disk.img
+uuid=0b8f3c52-6d1e-4a79-9c40-5e2a7d913f68
+mkfs.ext4 -q -U $uuid $group/5/disk.img
+echo $uuid >disk-uuid.txt
 mkdir $group/5/disk
 nsenter --mount --target "${agent[5]}" sh -ec \
   "cd $group/5; mount -o loop disk.img disk; mkdir disk/data; echo row >disk/data/row; stat -f -c %i disk" >disk.txt
 local_engine 5 volume create -o type=none -o o=bind -o device=$group/5/disk/data disk
 await "volumes ls | grep '^disk '"
 service own 5 --mount source=disk,target=/data
-await "grep $(cat disk.txt) $group/5/state/volumes.json"
+await "grep $(cat disk.txt) $group/5/state/volumes.json && grep $uuid $group/5/state/volumes.json"
 # Machine 6 has had another id, and is down at the end.
 local_engine 6 volume create spare
 await "volumes ls | grep spare"

@@ -171,3 +171,12 @@ fn disk_that_released_agents_have_recorded_is_recognised_and_missed() {
         assert_eq!(volume.absence(&root("/", "other", true)), Some(Absence::NotMounted));
     }
 }
+
+#[test]
+fn disk_that_released_agents_have_recorded_is_named_by_its_uuid() {
+    for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.8.0")) {
+        let memory = Memory::read(&volumes_file::path(&group.join("agent"))).unwrap().unwrap();
+        let disk = &memory.machines[&memory.node].volumes["disk"].disks.folder.as_ref().unwrap().disk;
+        assert_eq!(disk.to_string(), format!("the disk with UUID={}", read(group, "disk-uuid.txt").trim()));
+    }
+}

@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use gossipd::client::{Client, Update, WatchOptions};
+use gossipd::record::network::Protocol;
 use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
 use testkit::fake::FakeDaemon;
@@ -74,8 +75,14 @@ fn made_with(version: &Path) -> [&'static str; 4] {
             "greeting large shop_page",
             "password shop_token",
         ],
-        _ => [
+        "0.7.0" => [
             "batch failing once paused private reader retried reverted shop_job shop_web site store web",
+            "front inner sealed shop_back shop_default",
+            "greeting large shop_page",
+            "password shop_token",
+        ],
+        _ => [
+            "batch direct failing once paused private reader retried reverted shop_job shop_web site store web",
             "front inner sealed shop_back shop_default",
             "greeting large shop_page",
             "password shop_token",
@@ -163,6 +170,18 @@ async fn config_that_a_released_version_has_mounted_stays_a_mount_and_its_file_e
         assert_eq!(fs::read_to_string(&file).unwrap(), "hello\n");
         mounted_files::remove(copy.path(), task);
         assert!(!file.exists());
+    }
+}
+
+#[tokio::test]
+async fn task_of_a_released_version_keeps_its_host_port() {
+    for version in versions().iter().filter(|version| !is_before(version, "0.8.0")) {
+        let daemon = fake::daemon(version);
+        let tables = tables(&daemon).await.1.snapshot();
+        let direct = tables.services.find("direct").unwrap();
+        let task = tables.tasks().of_service(&direct.id).next().unwrap();
+        assert_eq!(task.record.host_ports, [(Protocol::Tcp, 8443)].into());
+        assert_eq!(task.record.host_ports, direct.spec.host_ports());
     }
 }
 

@@ -171,6 +171,24 @@ fn released_state_opens_and_says_what_it_said() {
 }
 
 #[test]
+fn released_claims_keep_each_address_with_the_endpoint_that_had_it_first() {
+    for version in versions().iter().filter(|version| !is_before(version, "0.8.0")) {
+        let cluster = Moved::start(version);
+        for node in &cluster.nodes {
+            wait_for("both conflicts", || {
+                let network = node.get("/v1/networks/claimed").json();
+                let owner = |conflict: &Value| {
+                    let id = conflict["endpoints"][0]["id"].as_str().unwrap();
+                    node.get(&format!("/v1/endpoints/{id}")).json()["task"].clone()
+                };
+                let owners = Vec::from_iter(network["conflicts"].as_array().unwrap().iter().map(owner));
+                if owners == ["first.1", "first.2"] { Ok(()) } else { Err(format!("{owners:?}")) }
+            });
+        }
+    }
+}
+
+#[test]
 fn released_history_keeps_each_entry_and_goes_on() {
     for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
         let (cluster, old) = (Moved::start(version), lines(version, "history.ndjson"));
