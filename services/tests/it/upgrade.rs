@@ -24,12 +24,12 @@ fn no_request_or_write_is_lost_while_nodes_are_upgraded_and_downgraded() {
 }
 
 #[test]
-fn agent_writes_a_service_with_one_version_and_in_turn_through_the_released_daemon() {
+fn agent_writes_a_service_with_one_version_also_through_the_released_daemon() {
     let Some(released) = released_programs() else { return };
     if let Some(reason) = unmet_requirement(&TOOLS) {
         return skip(&reason);
     }
-    for (daemon, is_one_write) in [(present_programs(), true), (&released, false)] {
+    for daemon in [present_programs(), &released] {
         let dir = tempfile::tempdir().unwrap();
         for (folder, name) in [(daemon, "gossipd"), (daemon, "gossipctl"), (present_programs(), "gossipctl-service")] {
             symlink(folder.join(name), dir.path().join(name)).unwrap();
@@ -49,7 +49,7 @@ fn agent_writes_a_service_with_one_version_and_in_turn_through_the_released_daem
             specs["specs"].as_array().unwrap().iter().filter(|spec| spec["key"].as_str().is_some_and(is_of_web));
         let versions = Vec::from_iter(registers.map(|spec| &spec["version"]));
         assert!(versions.len() > 6, "{specs}");
-        assert_eq!(versions.iter().all(|version| *version == versions[0]), is_one_write, "{versions:?}");
+        assert!(versions.iter().all(|version| *version == versions[0]), "{versions:?}");
 
         swarm.docker("service update --detach --label-add a=b web");
         let format = "'{{.Spec.Labels.a}} {{index .Spec.TaskTemplate.ContainerSpec.Env 0}}'";

@@ -258,7 +258,7 @@ fn upgrade_and_downgrade_node_by_node_lose_no_write_and_show_no_node_as_down() {
     assert!(lost.is_empty(), "{} of {} writes are lost: {lost:?}", lost.len(), written.len());
 }
 
-/// The network `host` has no claims, so only another network has endpoints in the format that released nodes did not write.
+/// The network `host` has no claims, so the endpoints are in another network.
 #[test]
 #[ignore = "needs the released programs"]
 fn endpoints_with_claims_survive_the_way_back_and_both_versions_name_the_same_owner() {
@@ -271,7 +271,7 @@ fn endpoints_with_claims_survive_the_way_back_and_both_versions_name_the_same_ow
     // The node with the higher id takes the address first, so only its claim makes it the owner.
     let mut ids: Vec<_> = nodes.iter().map(|node| (node.id(), node)).collect();
     ids.sort_by(|one, other| other.0.cmp(&one.0));
-    let [first, later] = [0, 1].map(|n| ids[n].1.name.clone());
+    let first = ids[0].1.name.clone();
     for (_, node) in ids {
         node.ctl(&["network", "attach", "--wait", "web"]).ok();
         node.ctl(&[
@@ -306,6 +306,6 @@ fn endpoints_with_claims_survive_the_way_back_and_both_versions_name_the_same_ow
 
     for n in 0..nodes.len() {
         restart_with(&mut nodes, n, &released, n);
-        wait_for_owner(&nodes, &later);
+        wait_for_owner(&nodes, &first);
     }
 }
