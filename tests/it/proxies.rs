@@ -6,7 +6,9 @@ use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 
-use crate::harness::{Node, Output, Running, command, free_port, is_root, start_cluster, unique_ip, wait_for};
+use crate::harness::{
+    Node, Output, Running, command, form_cluster, free_port, is_root, start_cluster, unique_ip, wait_for,
+};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
 
@@ -208,6 +210,41 @@ fn additions_wait_for_the_interval_and_removals_do_not() {
     }
     node.ctl(&["endpoint", "rm", "first"]).ok();
     expect_runs("\nfirst \nfourth second third \n");
+}
+
+#[test]
+fn suspect_primary_stays_in_the_file_and_a_replica_returns_without_waiting_for_the_interval() {
+    // A stopped process is suspect soon, and is never down.
+    let patient = "[protocol]\nunresponsive_timeout_ms = 300\nsuspect_timeout_ms = 600000";
+    let mut nodes = ["one", "two", "three"].map(|name| Node::new(name).with_config(patient));
+    nodes.iter_mut().for_each(Node::start);
+    form_cluster(&nodes);
+    for (node, tag) in nodes.iter().zip(["standby", "primary"]) {
+        node.ctl(&["endpoint", "add", "db", "--port", "1", "--tag", tag, "--wait"]).ok();
+        node.ctl(&["endpoint", "add", "web", "--port", "2", "--wait"]).ok();
+    }
+    let (template, out) = (nodes[0].dir().join("t.j2"), nodes[0].dir().join("out"));
+    let text = "{% for s in services %}{{ s.name }}:{% for e in s.servers | sort(attribute='node') \
+        if e.labels.get('gossipd.tags') != 'standby' %} {{ e.node }}{% endfor %};{% endfor %}";
+    std::fs::write(&template, text).unwrap();
+    let paths = [&template, &out].map(|path| path.to_str().unwrap());
+    let render = ["render", "--template", paths[0], "--output", paths[1], "--exec", "true", "--exec-interval", "1h"];
+    let _running = Running::start(&mut nodes[0].ctl_command(&render));
+    let expect_file = |expected: &str| {
+        wait_for(&format!("the file {expected:?}"), || {
+            let text = std::fs::read_to_string(&out).unwrap_or_default();
+            if text == expected { Ok(()) } else { Err(text) }
+        });
+    };
+    expect_file("db: two;web: one two;");
+    // The next addition has to wait for an hour.
+    nodes[0].ctl(&["endpoint", "add", "mail", "--port", "3"]).ok();
+    expect_file("db: two;mail: one;web: one two;");
+
+    nodes[1].signal(Signal::SIGSTOP);
+    expect_file("db: two;mail: one;web: one;");
+    nodes[1].signal(Signal::SIGCONT);
+    expect_file("db: two;mail: one;web: one two;");
 }
 
 #[test]

@@ -13,12 +13,13 @@ mod slips;
 
 use std::path::Path;
 
+use gossipd_core::reserved::TAGS_LABEL;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Serde, Value};
 use minijinja::{Environment, UndefinedBehavior, machinery};
 
 use self::conditions::MissingAnd;
-pub(crate) use self::context::Context;
+pub(crate) use self::context::{Context, LastResort, Listed};
 use crate::options::read_file;
 use crate::output::{Exit, Failure};
 use crate::record::mistyped_in_line;
@@ -40,6 +41,7 @@ pub(crate) struct Template {
     name: String,
     /// The name of the same template with [`MissingAnd::None`], if that differs.
     second_try: Option<String>,
+    last_resort: LastResort,
 }
 
 impl Template {
@@ -90,7 +92,13 @@ impl Template {
         if let Some(name) = &second_try {
             environment.add_template_owned(name.clone(), second).map_err(parsed)?;
         }
-        Ok(Self { environment, name: name.to_owned(), second_try })
+        // Any other template would send the traffic of the whole service to a suspect.
+        let last_resort = if text.contains(TAGS_LABEL) { LastResort::PerTag } else { LastResort::PerService };
+        Ok(Self { environment, name: name.to_owned(), second_try, last_resort })
+    }
+
+    pub(crate) const fn last_resort(&self) -> LastResort {
+        self.last_resort
     }
 
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
@@ -197,8 +205,8 @@ mod tests {
         let far = ["server 10.0.0.3:80 weight=2; # swarm3"];
         assert_eq!(servers("nginx", &context(&[3])), far);
         // A new near endpoint waits for the next reload, so the far one still takes the traffic.
-        assert_eq!(servers("nginx", &all.without_new(&context(&[3]))), far);
-        assert_eq!(servers("nginx", &context(&[3]).without_new(&all)), far);
+        assert_eq!(servers("nginx", &all.without_new(&context(&[3]), &[].into())), far);
+        assert_eq!(servers("nginx", &context(&[3]).without_new(&all, &[].into())), far);
     }
 
     #[test]
@@ -226,6 +234,43 @@ mod tests {
         assert_eq!(servers(&[suspect, ready]), [2]);
         assert_eq!(servers(&[suspect, down, suspect]), [1, 3]);
         assert_eq!(servers(&[suspect, (Status::Ready, Protocol::Udp)]), [1]);
+    }
+
+    #[test]
+    fn template_that_names_tags_keeps_a_suspect_with_a_tag_that_no_usable_endpoint_has() {
+        let listed = |comment: &str, nodes: &[(Status, &str)]| {
+            let mut members = Vec::new();
+            let mut endpoints = Vec::new();
+            for (n, (status, tags)) in (1_u8..).zip(nodes) {
+                let id = NodeId::from_bytes([n; 16]);
+                members.push(Member { id, status: *status, ..crate::fake::member() });
+                endpoints.push(Endpoint {
+                    node: id,
+                    service: Some(Service { id: None, name: "db".to_owned(), vip_v4: None, vip_v6: None }),
+                    addresses: vec![format!("10.0.0.{n}/32")],
+                    ports: vec![Port::of_machine(Protocol::Tcp, n.into())],
+                    labels: [(TAGS_LABEL.to_owned(), (*tags).to_owned())].into(),
+                    ..crate::fake::endpoint()
+                });
+            }
+            let lists = "{% for list in [services[0].endpoints, services[0].servers] %}\
+                {{ list | map(attribute='port') | join }};{% endfor %}";
+            let template = Template::parse("t.j2", &format!("{{# {comment} #}}{lists}")).unwrap();
+            let context = Context::select(members.iter(), endpoints.iter(), &[], "a", template.last_resort());
+            template.render(&context).unwrap()
+        };
+        let [ready, suspect, down] = [Status::Ready, Status::Suspect, Status::Down];
+        for (nodes, expected) in [
+            (&[(suspect, "primary"), (ready, "standby")][..], "12;12;"),
+            (&[(suspect, "a,primary"), (ready, "a"), (suspect, "a")], "12;12;"),
+            (&[(suspect, "Primary"), (ready, "a,primary")], "2;2;"),
+            (&[(suspect, ""), (ready, "standby")], "2;2;"),
+            (&[(down, "primary"), (ready, "standby")], "2;2;"),
+        ] {
+            assert_eq!(listed("gossipd.tags", nodes), expected, "{nodes:?}");
+            assert_eq!(listed("no tags", nodes), "2;2;", "{nodes:?}");
+        }
+        assert_eq!(listed("gossipd.tags", &[(suspect, ""), (suspect, "a")]), "12;12;");
     }
 
     #[test]

@@ -10,9 +10,9 @@ use gossipd_core::reserved::HOSTS_LABEL;
 use minijinja::Value;
 use serde::Serialize;
 
-use crate::api::{Endpoint, Member, Offer, Port, nearness, weight};
-use crate::record::Status;
+use crate::api::{Endpoint, Member, Offer, Port, nearness, tags, weight};
 use crate::record::network::Protocol;
+use crate::record::{NodeId, Status};
 
 /// Names that every machine has for itself.
 const OWN_NAMES: [&str; 7] =
@@ -29,7 +29,7 @@ pub(crate) struct ServiceView {
     pub(crate) name: String,
     /// The name for nginx and HAProxy: valid, and unique whatever the case.
     pub(crate) config_name: String,
-    /// Each port of each usable endpoint. If there is none, those of the [last resort](Offer::LastResort).
+    /// Each port of each usable endpoint. If there is none, those of the [last resort](LastResort).
     pub(crate) endpoints: Vec<EndpointView>,
     /// The same for TCP, each address and port once.
     pub(crate) servers: Vec<EndpointView>,
@@ -50,11 +50,39 @@ pub(crate) struct EndpointView {
     priority: u16,
     /// Its share of the traffic.
     weight: u16,
+    #[serde(skip)]
+    owner: NodeId,
+    /// In lower case, as DNS has them.
+    #[serde(skip)]
+    tags: Vec<String>,
+}
+
+/// When the lists of a service have an endpoint of the [last resort](Offer::LastResort).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastResort {
+    /// If the service has no usable endpoint.
+    PerService,
+    /// Also if it has a tag that no usable endpoint has, as in DNS: a standby is no substitute for the primary.
+    PerTag,
+}
+
+/// One port of an endpoint in the lists of a service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Listed {
+    pub(crate) owner: NodeId,
+    service: String,
+    place: (IpAddr, u16, Protocol),
+    task: String,
 }
 
 impl EndpointView {
     fn key(&self) -> (IpAddr, u16, Protocol, &str, &str) {
         (self.address, self.port, self.protocol, &self.node, &self.task)
+    }
+
+    fn listed_in(&self, service: &ServiceView) -> Listed {
+        let place = (self.address, self.port, self.protocol);
+        Listed { owner: self.owner, service: service.name.clone(), place, task: self.task.clone() }
     }
 }
 
@@ -98,10 +126,18 @@ fn from_zero(mut endpoints: Vec<EndpointView>) -> Vec<EndpointView> {
     endpoints
 }
 
-/// The usable ones of these views, or else the last resort, sorted.
-fn best<'a>(offered: impl Iterator<Item = &'a (Offer, EndpointView)>) -> Vec<EndpointView> {
-    let best = Offer::best(offered.collect(), |(offer, _)| *offer);
-    let mut views: Vec<_> = best.into_iter().map(|(_, view)| view.clone()).collect();
+/// The usable ones of these views, and the last resort where none is usable, sorted.
+fn best<'a>(
+    offered: impl Iterator<Item = &'a (Offer, EndpointView)> + Clone,
+    last_resort: LastResort,
+) -> Vec<EndpointView> {
+    let best = Offer::best(offered.clone().collect(), |(offer, _)| *offer);
+    let mut views: Vec<_> = best.iter().map(|(_, view)| view.clone()).collect();
+    if last_resort == LastResort::PerTag {
+        let served: BTreeSet<_> = best.iter().flat_map(|(_, view)| &view.tags).collect();
+        let needed = offered.filter(|(_, view)| view.tags.iter().any(|tag| !served.contains(tag)));
+        views.extend(needed.map(|(_, view)| view.clone()));
+    }
     views.sort_by(|a, b| (a.address, a.port, &a.task).cmp(&(b.address, b.port, &b.task)));
     views
 }
@@ -120,6 +156,8 @@ fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView
         labels: Labels::of(&endpoint.labels),
         priority,
         weight: weight(&endpoint.labels),
+        owner: owner.id,
+        tags: tags(&endpoint.labels).map(str::to_lowercase).collect(),
     };
     endpoint.ports.iter().map(view).collect()
 }
@@ -157,14 +195,26 @@ fn is_in_hosts(member: &Member, domain: &str) -> bool {
 }
 
 impl Context {
-    /// The services that have endpoints, or that are wanted. All lists are sorted, so the same state gives the same text.
-    /// `members` are as the event stream has them: without measurements, which change without an event and would change the
-    /// text. `domain` is that of the cluster's own names.
+    /// [`Context::select`] for a template that names no tags.
+    #[cfg(test)]
     pub(crate) fn new<'a>(
         members: impl Iterator<Item = &'a Member>,
         endpoints: impl Iterator<Item = &'a Endpoint>,
         wanted: &[String],
         domain: &str,
+    ) -> Self {
+        Self::select(members, endpoints, wanted, domain, LastResort::PerService)
+    }
+
+    /// The services that have endpoints, or that are wanted. All lists are sorted, so the same state gives the same text.
+    /// `members` are as the event stream has them: without measurements, which change without an event and would change the
+    /// text. `domain` is that of the cluster's own names.
+    pub(crate) fn select<'a>(
+        members: impl Iterator<Item = &'a Member>,
+        endpoints: impl Iterator<Item = &'a Endpoint>,
+        wanted: &[String],
+        domain: &str,
+        last_resort: LastResort,
     ) -> Self {
         let members: Vec<_> = members.collect();
         let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, *member)).collect();
@@ -193,8 +243,8 @@ impl Context {
                     alike.zip(priorities).flat_map(|((_, endpoint, owner), priority)| views(endpoint, owner, priority));
                 offered.extend(views.map(|view| (offer, view)));
             }
-            let endpoints = best(offered.iter());
-            let mut servers = best(offered.iter().filter(|(_, view)| view.protocol == Protocol::Tcp));
+            let endpoints = best(offered.iter(), last_resort);
+            let mut servers = best(offered.iter().filter(|(_, view)| view.protocol == Protocol::Tcp), last_resort);
             servers.dedup_by_key(|server| (server.address, server.port));
             ServiceView { name, config_name, endpoints, servers: from_zero(servers) }
         });
@@ -239,19 +289,28 @@ impl Context {
         Self { services: services.collect(), nodes: self.nodes }
     }
 
-    /// This context without the endpoints, services and nodes that `former` does not have. An endpoint that both have is as in
+    /// The endpoints of some nodes.
+    pub(crate) fn listed(&self, of: impl Fn(&NodeId) -> bool + Copy) -> impl Iterator<Item = Listed> {
+        self.services.iter().flat_map(move |service| {
+            let views = service.endpoints.iter().chain(&service.servers);
+            views.filter(move |view| of(&view.owner)).map(|view| view.listed_in(service))
+        })
+    }
+
+    /// This context without the endpoints, services and nodes that are new: `former` does not have them, and they have not `returned`.
+    /// An endpoint that both have is as in
     /// `former`, so that the text of a template does not differ because of its labels. Only its priority is the present one: the nearest
     /// endpoints may be gone.
-    pub(crate) fn without_new(&self, former: &Self) -> Self {
+    pub(crate) fn without_new(&self, former: &Self, returned: &BTreeSet<Listed>) -> Self {
         let services = self.services.iter().filter_map(|service| {
             let known = former.services.iter().find(|known| known.name == service.name)?;
             let both = |known: &[EndpointView], present: &[EndpointView]| {
-                let present: BTreeMap<_, _> =
-                    present.iter().map(|instance| (instance.key(), instance.priority)).collect();
-                let known = known
-                    .iter()
-                    .filter_map(|known| Some(EndpointView { priority: *present.get(&known.key())?, ..known.clone() }));
-                from_zero(known.collect())
+                let known: BTreeMap<_, _> = known.iter().map(|view| (view.key(), view)).collect();
+                let kept = present.iter().filter_map(|view| match known.get(&view.key()) {
+                    Some(known) => Some(EndpointView { priority: view.priority, ..(*known).clone() }),
+                    None => returned.contains(&view.listed_in(service)).then(|| view.clone()),
+                });
+                from_zero(kept.collect())
             };
             Some(ServiceView {
                 name: service.name.clone(),

@@ -4,7 +4,7 @@
 //! Changes are gathered for [`GATHER_TIME`]. `job` writes the file and runs the command.
 //!
 //! Each run of the command may reload a proxy. What can no longer take traffic leaves the file at once. What is only new
-//! waits until `--exec-interval` has passed since the last addition.
+//! waits until `--exec-interval` has passed since the last addition. What [`returns`] after a suspicion does not wait.
 //!
 //! A daemon that has not synced does not know the endpoints of other nodes. Until it has, no service of an existing file is emptied
 //! for that reason: see [`Cluster::writable`].
@@ -13,6 +13,7 @@ mod command;
 mod confirmation;
 mod job;
 mod proxy;
+mod returns;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::command::{Exec, Limit};
 use self::confirmation::Confirmation;
 use self::job::Job;
+use self::returns::Returns;
 use crate::api::watch::Topic;
 use crate::client::{
     Client, ClientError, MemberTable, NetworkTable, Notice, Standing, Subscription, Update, WatchOptions,
@@ -75,7 +77,7 @@ pub(crate) struct RenderArgs {
     #[arg(long, value_name = "FILE", requires = "exec")]
     pid_file: Option<PathBuf>,
     /// Shortest time between two runs of the command because of new endpoints or nodes. One that can no longer take
-    /// traffic leaves the file at once
+    /// traffic leaves the file at once, and returns at once if its node was only suspect
     #[arg(long, value_name = "DURATION", default_value = EXEC_INTERVAL, value_parser = pause)]
     exec_interval: Duration,
     /// Time limit of the command: after it, the command is killed and has failed. 0s: no limit. The default doubles with each
@@ -152,12 +154,18 @@ impl Cluster {
     }
 
     /// The variables of a template.
-    async fn context(&mut self, client: &Client, wanted: &[String]) -> Result<Context, ClientError> {
+    async fn context(
+        &mut self,
+        client: &Client,
+        template: &Template,
+        wanted: &[String],
+    ) -> Result<Context, ClientError> {
         let domain = match self.domain.take() {
             Some(domain) => domain,
             None => client.self_info().await?.dns_domain.unwrap_or_else(|| DNS_DOMAIN_DEFAULT.to_owned()),
         };
-        let context = Context::new(self.members.iter(), self.networks.endpoints(), wanted, &domain);
+        let context =
+            Context::select(self.members.iter(), self.networks.endpoints(), wanted, &domain, template.last_resort());
         self.domain = Some(domain);
         Ok(context)
     }
@@ -171,7 +179,7 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
     let template = Template::load(&template)?;
     let client = Client::connect(socket).await?;
     let mut cluster = Cluster::read(&client, confirm).await?;
-    let context = cluster.context(&client, &service).await?;
+    let context = cluster.context(&client, &template, &service).await?;
     let text = template.render(&context)?;
     for idle in context.services.iter().filter(|known| service.contains(&known.name) && known.endpoints.is_empty()) {
         warn(&format!("no endpoint of service {} can take traffic at the moment", idle.name));
@@ -237,6 +245,7 @@ async fn follow(
     applied: &watch::Sender<u64>,
 ) -> Result<(), Failure> {
     let mut is_waiting = false;
+    let mut returns = Returns::default();
     loop {
         job.report(client).await;
         let addition = is_waiting.then_some(shown.next_addition);
@@ -254,11 +263,13 @@ async fn follow(
             changed?;
         }
         // If the daemon does not answer, the stream brings its state when it is back.
-        let Ok(context) = cluster.context(client, wanted).await else { continue };
+        let Ok(context) = cluster.context(client, template, wanted).await else { continue };
         let Some(context) = cluster.writable(context, &job, shown.context.as_ref(), wanted) else { continue };
         let Some(text) = job.rendered(template.render(&context)) else { continue };
+        let former = shown.context.as_ref().unwrap_or(&context);
+        let returned = returns.follow(former, &context, Instant::now());
         // A template may need the new endpoints. Then they do not wait.
-        let without_new = template.render(&context.without_new(shown.context.as_ref().unwrap_or(&context))).ok();
+        let without_new = template.render(&context.without_new(former, &returned)).ok();
         let has_additions = without_new.as_ref() != Some(&text);
         is_waiting = has_additions
             && without_new.as_ref() == Some(&shown.text)
