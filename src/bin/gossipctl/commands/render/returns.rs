@@ -40,7 +40,11 @@ impl Returns {
             !times.is_empty()
         });
         let mut prompt = BTreeSet::new();
-        for (node, endpoints) in self.away.extract_if(.., |node, _| !is_suspect(node)) {
+        for (node, endpoints) in std::mem::take(&mut self.away) {
+            if is_suspect(&node) {
+                self.away.insert(node, endpoints);
+                continue;
+            }
             // After `down`, the endpoints of a node are new.
             if statuses.get(&node) != Some(&Status::Ready) {
                 continue;
