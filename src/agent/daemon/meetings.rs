@@ -40,7 +40,7 @@ fn id(member: &Member) -> NodeId {
 impl Daemon {
     /// Looks at each arrival of members, until the protocol core stops.
     pub(super) async fn watch_meetings(&self, of: &Membership) -> Option<()> {
-        of.core.wait(|progress| progress.joined || progress.is_complete).await.ok()?;
+        of.core.wait(|progress| progress.has_synced || progress.is_complete).await.ok()?;
         let mut known: Option<BTreeSet<_>> = None;
         loop {
             let before = of.core.progress();

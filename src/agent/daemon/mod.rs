@@ -403,7 +403,7 @@ impl Daemon {
         let synced = async {
             // A node that waits for a late member serves what it has. One that only has a last question to a running member answers after that.
             let _ =
-                membership.core.wait(|progress| progress.is_complete || progress.joined && !progress.is_forming).await;
+                membership.core.wait(|progress| progress.is_complete || progress.has_synced && !progress.is_forming).await;
             let _ = timeout(LAST_QUESTION, membership.core.wait(|progress| progress.is_complete)).await;
         };
         tokio::select! {
@@ -520,7 +520,7 @@ impl Daemon {
         let cluster_id = trust.stored().cluster_id;
         let membership = self.start(trust, sockets, addresses, contacts, start);
         // The node is a member already. The first sync only completes its member list.
-        let _ = timeout(FIRST_SYNC_DEADLINE, membership.core.wait(|progress| progress.joined)).await;
+        let _ = timeout(FIRST_SYNC_DEADLINE, membership.core.wait(|progress| progress.has_synced)).await;
         let nodes = count_nodes(&membership.core).await;
         tracing::info!(cluster = %cluster_id, %role, %by, advertise = %addresses.advertise, nodes, "joined");
         Ok(JoinResponse { node_id: self.me(), cluster_id, role, former_role: None, admitted_by: by, nodes })

@@ -67,7 +67,7 @@ impl Daemon {
                 of.core.command(Command::Seeds(found.clone())).await.ok()?;
                 publish_seeds(of, &found, &failures, &memory);
                 let left = FIRST_LOOK_DELAY.saturating_sub(of.started.elapsed());
-                let _ = timeout(left, of.core.wait(|progress| progress.joined)).await;
+                let _ = timeout(left, of.core.wait(|progress| progress.has_synced)).await;
                 let answers = self.look_outside(of, &found, &mut memory).await?;
                 publish_seeds(of, &found, &failures, &memory);
                 let error = Box::pin(self.return_with_token(of, source, &answers, &mut memory)).await.err();

@@ -50,7 +50,7 @@ pub(in crate::agent) async fn maintain(
 
 /// Counts what starts a run early. The first sync does, as [`note_lost_managers`] waits for it and has to come before the first reaping.
 fn triggers(progress: &CoreProgress) -> u64 {
-    progress.changes + progress.specs + u64::from(progress.joined)
+    progress.changes + progress.specs + u64::from(progress.has_synced)
 }
 
 async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
@@ -110,7 +110,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
 
 async fn note_lost_managers(core: &CoreHandle) {
     // Before its first sync, this node would replace entries that it has not seen.
-    let to_note = |node: &Node| (node.forgets_early() && node.is_joined()).then(|| lost_managers::to_note(node));
+    let to_note = |node: &Node| (node.forgets_early() && node.has_synced()).then(|| lost_managers::to_note(node));
     if let Ok(Some(Some(change))) = core.query(to_note).await
         && let Err(error) = core.change_specs(vec![change]).await
     {

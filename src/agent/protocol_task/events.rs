@@ -62,7 +62,7 @@ impl Task {
             }
             Event::Joined { with } => {
                 tracing::info!(%with, "first full-state sync succeeded");
-                self.progress.send_modify(|progress| progress.joined = true);
+                self.progress.send_modify(|progress| progress.has_synced = true);
             }
             Event::LeaveDone { acknowledged } => {
                 self.progress.send_modify(|progress| progress.left = Some(acknowledged));

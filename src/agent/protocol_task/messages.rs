@@ -75,7 +75,7 @@ pub(super) type SpecReceipt = oneshot::Receiver<Result<Vec<SignedSpec>, StoreErr
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CoreProgress {
     /// A full-state sync has succeeded.
-    pub joined: bool,
+    pub has_synced: bool,
     /// The lists are complete: `joined` in the API.
     pub is_complete: bool,
     /// This node is in a new group that waits for its seeds, so a sync does not complete its lists.

@@ -162,7 +162,7 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
         Err(error) => return refused(joiner, error),
     };
     if let Some(deadline) = trust.admits_from {
-        let _ = timeout_at(deadline, core.wait(|progress| progress.joined)).await;
+        let _ = timeout_at(deadline, core.wait(|progress| progress.has_synced)).await;
     }
     let (now, random) = (core.clock.now(), joiner.as_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes));
     let asked = core.query(move |node| {

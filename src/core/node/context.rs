@@ -120,9 +120,9 @@ pub(super) enum Phase {
     /// This node has announced that it leaves, and waits until a member knows.
     Leaving,
     Left,
-    /// Another node has this node's id: it sends nothing for a while. Whether it had joined before.
+    /// Another node has this node's id: it sends nothing for a while. Whether it had synced before.
     Muted {
-        joined: bool,
+        has_synced: bool,
     },
     /// This node was removed from the cluster: it sends nothing any more.
     Removed,
@@ -130,8 +130,8 @@ pub(super) enum Phase {
 
 impl Phase {
     /// This node has synced its state with the cluster.
-    pub(super) const fn is_joined(self) -> bool {
-        !matches!(self, Self::Joining | Self::Muted { joined: false })
+    pub(super) const fn has_synced(self) -> bool {
+        !matches!(self, Self::Joining | Self::Muted { has_synced: false })
     }
 
     /// This node takes part in the protocol: it is neither leaving nor muted.

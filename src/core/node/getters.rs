@@ -47,12 +47,18 @@ impl Node {
         first_revision(self.members.meta().started_generation)
     }
 
-    /// Whether this node has synced its state with the cluster since its start.
-    pub const fn is_joined(&self) -> bool {
-        self.core.phase.is_joined()
+    /// Whether this node has synced its state with a member since its start. Its lists may still lack members.
+    pub const fn has_synced(&self) -> bool {
+        self.core.phase.has_synced()
     }
 
-    /// Whether this node has all members and their tables. After a start of several nodes at once, that takes more than a sync.
+    /// The former name of [`Node::has_synced`]. It is not `joined` of the API: see [`Node::is_complete`].
+    pub const fn is_joined(&self) -> bool {
+        self.has_synced()
+    }
+
+    /// Whether this node has all members and their tables: `joined` in the API. After a start of several nodes at once, that takes more
+    /// than a sync.
     pub const fn is_complete(&self) -> bool {
         self.core.is_complete
     }

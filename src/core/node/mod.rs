@@ -812,7 +812,7 @@ impl Node {
         self.spec.fetch_deletions_soon(&mut self.core, now);
         let (members, mut parts) = self.split();
         parts.endpoints.tidy();
-        if parts.core.phase.is_joined() {
+        if parts.core.phase.has_synced() {
             for peer in parts.endpoints.digest_peers(parts.core, members.list()) {
                 members.send_digest(&mut parts, now, peer);
             }

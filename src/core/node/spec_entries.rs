@@ -85,7 +85,7 @@ impl Node {
         while let Some(received) = self.spec.next_received() {
             match received {
                 Received::Entry { signed, is_news } => {
-                    let news = if is_news && self.core.phase.is_joined() { News::Heard } else { News::Old };
+                    let news = if is_news && self.core.phase.has_synced() { News::Heard } else { News::Old };
                     self.handle_spec(now, signed, news);
                     left = left.saturating_sub(1);
                 }

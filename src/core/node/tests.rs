@@ -196,7 +196,7 @@ impl Harness {
         node.handle_reply(NOW, sync, Ok((worker(2), &reply)));
         merge_rest(&mut node, NOW);
         drain(&mut node);
-        assert!(node.is_joined());
+        assert!(node.has_synced());
         let mut peer = channel(2);
         peer.set_peer(node.metas_of(&[id(1)]).remove(0).into());
         Self { node, peer }

@@ -59,7 +59,7 @@ struct DigestDifference {
 pub(super) struct AntiEntropy {
     backoff: SyncBackoff,
     difference: Option<DigestDifference>,
-    /// Networks that still have to be compared before this node has joined.
+    /// Networks that still have to be compared before the first sync of this node has ended.
     uncompared: BTreeSet<NetworkId>,
     /// The node whose members and spec entries this joining node has. Other members may give it the tables of networks.
     joining_with: Option<Peer>,
@@ -180,7 +180,7 @@ impl AntiEntropy {
         theirs: Digest,
     ) {
         let differs = !Readiness::is_same(digest(store, peer.id), theirs) && !core.config.has(Mutant::NoEndpointSync);
-        if core.phase.is_joined() && core.is_complete {
+        if core.phase.has_synced() && core.is_complete {
             self.responders.clear();
             if !differs {
                 self.backoff.equal(now);
@@ -206,7 +206,7 @@ impl AntiEntropy {
 
     /// A comparison has got no answer.
     pub(super) fn failed(&self, core: &mut Context, now: Now) {
-        if !core.phase.is_joined() && self.synced_with.is_some() {
+        if !core.phase.has_synced() && self.synced_with.is_some() {
             core.timers.set_by(now.mono + JOIN_PATIENCE, Alarm::JoinWithoutTables);
         }
     }
@@ -228,7 +228,7 @@ impl AntiEntropy {
 
     /// A joining node has the members and spec entries of `peer`, and has to compare each of its networks.
     pub(super) fn await_networks(&mut self, core: &Context, store: &EndpointStore, peer: Peer) {
-        if !core.phase.is_joined() {
+        if !core.phase.has_synced() {
             (self.uncompared, self.joining_with) = (store.networks().collect(), Some(peer));
         }
     }
@@ -251,7 +251,7 @@ impl AntiEntropy {
         if let Some(readiness) = self.responders.remove(&peer.id).filter(|_| !has_more) {
             core.synced.push((peer.id, readiness));
         }
-        if core.phase.is_joined() {
+        if core.phase.has_synced() {
             return;
         }
         self.synced_with = self.joining_with.filter(|with| with.id == peer.id).or(self.synced_with);
@@ -289,7 +289,7 @@ pub(super) fn network_attached(
     now: Now,
     network: NetworkId,
 ) {
-    if core.phase.is_joined() {
+    if core.phase.has_synced() {
         // Otherwise `arrivals` makes the first comparison.
         if !(core.is_complete && core.awaited_networks.contains(&network)) {
             compare_network(core, store, members, network);

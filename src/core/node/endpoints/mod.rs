@@ -699,7 +699,7 @@ impl Endpoints {
 
     /// A joining node goes on without the tables that it cannot fetch. Their networks stay awaited.
     pub(super) fn join_without_tables(&mut self, core: &mut Context) {
-        if let Some(peer) = self.anti_entropy.synced_with().filter(|_| !core.phase.is_joined()) {
+        if let Some(peer) = self.anti_entropy.synced_with().filter(|_| !core.phase.has_synced()) {
             self.arrivals.distrust_start();
             core.joined_with(peer);
         }

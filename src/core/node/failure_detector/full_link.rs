@@ -15,7 +15,7 @@ use crate::record::NodeId;
 impl Detector {
     /// Whether this node's link is full, or may be so because of the first sync.
     pub(in crate::node) fn spares_link(&self, core: &Context, now: Now) -> bool {
-        !core.phase.is_joined() || self.health.is_congested(now)
+        !core.phase.has_synced() || self.health.is_congested(now)
     }
 
     /// Others have suspected this node. If it misses several members itself, its own probes may be what fills its link. But while its

@@ -65,7 +65,7 @@ impl Members {
             // With equal digests, no comparison follows that could tell of an awaited network.
             let awaits_tables = core.awaited_networks.iter().any(|network| store.is_attached(*network, requester));
             if awaits_tables { Readiness::Waiting } else { Readiness::Complete }
-        } else if self.known.is_empty() && !core.phase.is_joined() {
+        } else if self.known.is_empty() && !core.phase.has_synced() {
             Readiness::New
         } else {
             Readiness::Waiting
@@ -93,7 +93,7 @@ impl Members {
                 scopes.extend(parts.endpoints.store().scopes_with(peer));
             }
         }
-        if !parts.core.phase.is_joined() {
+        if !parts.core.phase.has_synced() {
             return;
         }
 

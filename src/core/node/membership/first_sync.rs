@@ -44,9 +44,9 @@ impl FirstSync {
         self.asked.is_some()
     }
 
-    /// Whether this node has not joined, and its first request has not ended.
+    /// Whether this node has not synced, and its first request has not ended.
     pub(super) fn is_under_way(core: &Context) -> bool {
-        !core.phase.is_joined() && core.rpcs().any(|purpose| *purpose == RpcPurpose::FirstSync)
+        !core.phase.has_synced() && core.rpcs().any(|purpose| *purpose == RpcPurpose::FirstSync)
     }
 
     /// Returns whether a further sync with this address may start, and counts it as started. While the first request is under way, the
@@ -84,7 +84,7 @@ impl FirstSync {
 
     /// How long the next step may take on this link, if that is longer than usual.
     pub(super) fn patience(&self, core: &Context) -> Duration {
-        let measured = self.time_of_list().or(self.short_reply).filter(|_| !core.phase.is_joined());
+        let measured = self.time_of_list().or(self.short_reply).filter(|_| !core.phase.has_synced());
         measured.map_or(Duration::ZERO, |took| (took * PATIENCE).min(TIMEOUT))
     }
 
@@ -102,6 +102,6 @@ impl FirstSync {
             |purpose: &RpcPurpose| matches!(purpose, RpcPurpose::CompareSpecs(_) | RpcPurpose::CompareEndpoints(_));
         let is_slow =
             members.farthest() > QUEUED || self.answered.is_some_and(|at| now.mono < at + self.patience(core));
-        !core.phase.is_joined() && is_slow && core.rpcs().any(is_rest)
+        !core.phase.has_synced() && is_slow && core.rpcs().any(is_rest)
     }
 }

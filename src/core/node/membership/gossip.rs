@@ -143,7 +143,7 @@ impl Members {
         if let Message::Ping(number) = message {
             let timeout = parts.detector.health().probe_timeout(&parts.core.config) + self.list.trip(to.id);
             self.foca.pings(parts.core, now, to.id, *number, timeout);
-            has_digest = parts.core.phase.is_joined() && self.sync.takes_digest(now);
+            has_digest = parts.core.phase.has_synced() && self.sync.takes_digest(now);
         }
         let kind = kind_of(message);
         if carries_updates(message) {

@@ -106,7 +106,7 @@ impl Members {
     /// The latest protocol that all members know which have not left, also those that are down: data that all nodes store may
     /// have it. Before this node has synced with the others, it is the oldest one.
     pub(in crate::node) fn lowest_protocol(&self, core: &Context, spec: &Spec) -> Protocol {
-        if !core.phase.is_joined() && !self.sync.contacts().is_empty() {
+        if !core.phase.has_synced() && !self.sync.contacts().is_empty() {
             return Protocol::OLDEST;
         }
         let listed = self.list.iter().filter(|member| member.status != Status::Left);
@@ -152,7 +152,7 @@ impl Members {
     /// Members that this node knows from its disk may have been forgotten by all others while it was off. Asks one that has run
     /// for a while: by then, it lists all that it knew before its own start.
     pub(super) fn ask_for_forgotten(&mut self, parts: &mut Parts<'_>, now: Now) {
-        if !parts.core.phase.is_joined() || now.mono < self.question.next {
+        if !parts.core.phase.has_synced() || now.mono < self.question.next {
             return;
         }
         let (list, config) = (&self.list, &parts.core.config);

@@ -5,7 +5,7 @@
 //! * Responders with lists of the same length share the work for a node that starts: they send its pages in turn.
 //! * A comparison ends without a result if its responder restarts: the pages of the new process lack members that the digests have promised.
 //! * Received members are merged some at a time. Each costs the verification of a signature, and datagrams wait meanwhile.
-//! * A node that has heard of a long list has not joined until it has that list, whatever other syncs it has finished.
+//! * A node that has heard of a long list has not synced until it has that list, whatever other syncs it has finished.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -153,7 +153,7 @@ impl ListMerge {
         self.offers.front().is_some_and(|next| next.sync.count >= count)
     }
 
-    /// Returns whether a node that has not joined asks for a whole list now, and counts it as asked for.
+    /// Returns whether a node that has not synced asks for a whole list now, and counts it as asked for.
     pub(super) fn takes_whole_list(&mut self, now: Now) -> bool {
         let is_due = !self.is_busy() && now.mono >= self.whole_until;
         if is_due {
@@ -170,7 +170,7 @@ impl Members {
     pub(in crate::node) fn members_pushed(&mut self, parts: &mut Parts<'_>, now: Now, members: Vec<MemberEntry>) {
         if members.len() <= MERGED_AT_ONCE {
             // A single member is news also for a node that joins: it may leave.
-            let is_news = members.len() == 1 || parts.core.phase.is_joined();
+            let is_news = members.len() == 1 || parts.core.phase.has_synced();
             return members.into_iter().for_each(|entry| self.merge(parts, now, entry, is_news));
         }
         self.lists.received.push_back(Message::new(members, Then::Nothing));
@@ -217,7 +217,7 @@ impl Members {
         self.first_sync.short_reply_received(parts.core, now);
         let (revision, peer) = (parts.core.revision, sync.responder.peer.id);
         for entry in members.into_iter().take(2) {
-            self.merge(parts, now, entry, parts.core.phase.is_joined());
+            self.merge(parts, now, entry, parts.core.phase.has_synced());
         }
         sync.changes = parts.core.revision - revision;
         let offers = &mut self.lists.offers;
@@ -264,7 +264,7 @@ impl Members {
     ) -> Option<Sync> {
         let meta = sent.iter().find(|entry| entry.id() == responder.peer.id)?.meta.clone();
         self.forgotten.heard(responder.peer.id);
-        if !core.phase.is_joined() && count > 2 * (self.list.len() + 1) {
+        if !core.phase.has_synced() && count > 2 * (self.list.len() + 1) {
             self.lists.awaited = self.lists.awaited.max(count);
             core.lacks_members = true;
         }
@@ -299,7 +299,7 @@ impl Members {
             {
                 left = left.saturating_sub(self.list.is_newer_meta(&entry.meta.head).into());
                 // What a joining node learns is not new to the cluster, so it broadcasts none of it.
-                self.merge(parts, now, entry, parts.core.phase.is_joined());
+                self.merge(parts, now, entry, parts.core.phase.has_synced());
             }
             message.changes += parts.core.revision - revision;
             if !message.members.is_empty() {
@@ -388,7 +388,7 @@ impl Members {
     }
 
     fn comparison_failed(&mut self, core: &mut Context, now: Now) {
-        if !core.phase.is_joined() {
+        if !core.phase.has_synced() {
             self.sync.first_member(core, now);
         }
     }
@@ -405,7 +405,7 @@ impl Members {
         if 2 * sync.count >= lists.awaited || !lists.is_busy() {
             (lists.awaited, parts.core.lacks_members) = (0, false);
         }
-        if !parts.core.phase.is_joined() && self.list.len() > MANY_MEMBERS {
+        if !parts.core.phase.has_synced() && self.list.len() > MANY_MEMBERS {
             let is_served = now.mono < lists.joining_until || self.first_sync.awaits_rest(parts.core, &self.list, now);
             if parts.core.lacks_members || is_served {
                 return;

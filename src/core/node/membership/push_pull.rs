@@ -135,7 +135,7 @@ impl Members {
     /// try one lost member at a time.
     pub(in crate::node) fn rejoin_timer(&mut self, parts: &mut Parts<'_>, now: Now) {
         if parts.core.phase.is_leaving()
-            || (parts.core.phase.is_joined() && parts.core.config.has(Mutant::NoLostMemberSearch))
+            || (parts.core.phase.has_synced() && parts.core.config.has(Mutant::NoLostMemberSearch))
         {
             return;
         }
@@ -168,7 +168,7 @@ impl Members {
     /// The addresses of which a node that starts asks only [`FIRST_FANOUT`]: those that were not down when its last process ended. None: it
     /// has asked before, too few are left, or the list is so long that many members share the work.
     fn first_contacts(&self, parts: &Parts<'_>, now: Now, candidates: &[SocketAddr]) -> Option<Vec<SocketAddr>> {
-        let is_first = !self.first_sync.has_begun() && !parts.core.phase.is_joined();
+        let is_first = !self.first_sync.has_begun() && !parts.core.phase.has_synced();
         if !is_first || !parts.detector.spares_link(parts.core, now) {
             return None;
         }
@@ -210,7 +210,7 @@ impl Members {
             parts.detector.health_mut().note_clock(sender, difference_s);
             self.note_clock(sender, difference_s);
         }
-        if !parts.core.phase.is_joined() {
+        if !parts.core.phase.has_synced() {
             return;
         }
         let is_equal = self.state_digest(parts.core, parts.spec, sender).starts_with(&digest);
@@ -287,7 +287,7 @@ impl Members {
         if !self.first_sync.takes_sync(parts.core, now, to) {
             return;
         }
-        let members = if parts.core.phase.is_joined() {
+        let members = if parts.core.phase.has_synced() {
             Some(self.digest(parts.core).to_be_bytes())
         } else if !FirstSync::is_under_way(parts.core) && !self.has_whole_list() && self.lists.takes_whole_list(now) {
             None
@@ -304,7 +304,7 @@ impl Members {
         }
     }
 
-    /// Whether a node that has not joined has got a list already. Then a comparison costs less than another list.
+    /// Whether a node that has not synced has got a list already. Then a comparison costs less than another list.
     fn has_whole_list(&self) -> bool {
         self.list.active_count() >= WHOLE_LIST_MAX
     }
@@ -372,7 +372,7 @@ impl Members {
             // The requester would take this part for the whole list.
             return Ok(Reply::Leaving);
         }
-        if !parts.core.phase.is_joined() {
+        if !parts.core.phase.has_synced() {
             // This node was alone. It need not wait for its next search: now a member is there.
             self.sync.first_member(parts.core, now);
         }

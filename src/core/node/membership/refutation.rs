@@ -248,7 +248,7 @@ impl Members {
         }
         if yields {
             generations.duplicate = None;
-            parts.core.phase = Phase::Muted { joined: parts.core.phase.is_joined() };
+            parts.core.phase = Phase::Muted { has_synced: parts.core.phase.has_synced() };
             parts.detector.clear();
             parts.core.timers.set(now.mono + MUTED, Alarm::Unmute);
         }
@@ -256,8 +256,8 @@ impl Members {
 
     /// Ends the muting after an id conflict.
     pub(in crate::node) fn unmute(&mut self, parts: &mut Parts<'_>, now: Now) {
-        let Phase::Muted { joined } = parts.core.phase else { return };
-        parts.core.phase = if joined { Phase::Active } else { Phase::Joining };
+        let Phase::Muted { has_synced } = parts.core.phase else { return };
+        parts.core.phase = if has_synced { Phase::Active } else { Phase::Joining };
         let suspects = self.list.iter_active().filter(|member| member.swim.liveness == Liveness::Suspect);
         for identity in suspects.map(|member| member.swim.identity).collect::<Vec<_>>() {
             watch_suspicion(parts.core, &self.list, now, identity);

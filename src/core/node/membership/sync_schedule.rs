@@ -192,10 +192,10 @@ impl SyncSchedule {
         let interval = core.jittered(self.sync_interval);
         core.timers.set(now.mono + interval, Alarm::Sync);
         let longest = core.config.sync_interval;
-        let relies_on_digests = self.sync_interval >= longest || has_slow_link && core.phase.is_joined();
+        let relies_on_digests = self.sync_interval >= longest || has_slow_link && core.phase.has_synced();
         let is_compared = relies_on_digests && self.backoff.last_equal() + self.sync_interval.min(longest) > now.mono;
-        // A node that has not joined sends no digests, so only this timer ends its wait.
-        let limit = if core.phase.is_joined() { longest } else { longest / 4 };
+        // A node that has not synced sends no digests, so only this timer ends its wait.
+        let limit = if core.phase.has_synced() { longest } else { longest / 4 };
         self.sync_interval =
             if is_udp_blocked { SYNC_INTERVAL_MIN } else { self.sync_interval.saturating_mul(2).min(limit) };
         !is_compared
@@ -222,7 +222,7 @@ impl SyncSchedule {
     /// A sync with a node whose digest differed has changed so many members. After many changes, such syncs follow each other
     /// closely: many nodes have started together, and gossip needs long for so much metadata.
     pub(super) fn synced(&mut self, core: &mut Context, now: Now, changes: u64) {
-        if changes > 0 || !core.phase.is_joined() {
+        if changes > 0 || !core.phase.has_synced() {
             self.repaired();
         } else {
             self.backoff.futile(core.config.sync_interval);

@@ -81,7 +81,7 @@ impl Members {
         if has_gone_down {
             self.generations.lost_contact(id);
             // The start may have waited for the tables of that member only.
-            if !parts.core.phase.is_joined() {
+            if !parts.core.phase.has_synced() {
                 self.sync_again(parts.core, now);
             }
         }
@@ -94,7 +94,7 @@ impl Members {
     /// This node hears for the first time of a member that is said to run for a while. Perhaps it is gone, and the member that
     /// tells of it was cut off. So some nodes probe it at once. If another member runs at its address now, it is as far away.
     fn probe_stranger(&mut self, parts: &mut Parts<'_>, now: Now, new: SwimState) {
-        if should_be_known(now, new.identity.generation) && new.is_active() && parts.core.phase.is_joined() {
+        if should_be_known(now, new.identity.generation) && new.is_active() && parts.core.phase.has_synced() {
             let others = u32::try_from(self.list.active_count()).unwrap_or(u32::MAX);
             if parts.core.rng.random_ratio(STRANGER_PROBES.min(others), others.max(1)) {
                 if let Some(rtt) = self.list.rtt_to(new.identity.addr) {
@@ -366,7 +366,7 @@ impl Members {
     /// Ignores `Down` updates about unknown members, and all about those that were forgotten. Otherwise nodes that have not reaped a
     /// member yet would add it again here. Exception: before its first full-state sync a node accepts all updates.
     pub(super) fn is_relevant(&self, core: &Context, swim: &SwimState) -> bool {
-        let is_news = swim.is_active() || !core.phase.is_joined() || self.list.contains(swim.identity.id);
+        let is_news = swim.is_active() || !core.phase.has_synced() || self.list.contains(swim.identity.id);
         is_news && !self.forgotten.contains(swim.identity.id, swim.identity.generation)
     }
 

@@ -142,7 +142,7 @@ impl Spec {
     /// [`Spec::report_returned_values`].
     pub(super) fn delete_again(&mut self, core: &mut Context, now: Now, refused: Refused) -> Option<SignedSpec> {
         let (certified, slot) = (self.credential.certified(), slot_hash(&refused.entry.slot()));
-        let deleted_at = self.store.collected(slot).filter(|_| core.phase.is_joined())?;
+        let deleted_at = self.store.collected(slot).filter(|_| core.phase.has_synced())?;
         if certified.role != Role::Manager {
             // The next comparison brings further ones again.
             if self.returned.len() < SPECS_AT_ONCE {

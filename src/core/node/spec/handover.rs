@@ -92,7 +92,7 @@ impl Spec {
             return;
         }
         // Other entries come first: they say who is a manager.
-        if !core.phase.is_joined() || self.is_receiving(now) {
+        if !core.phase.has_synced() || self.is_receiving(now) {
             return self.fetch_deletions_soon(core, now);
         }
         let Handover { done, next } = &mut self.handover;

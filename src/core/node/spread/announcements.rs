@@ -61,7 +61,7 @@ impl<K: Ord + Copy> Announcements<K> {
 
     /// Schedules the announcements of a new version.
     pub(in crate::node) fn add(&mut self, core: &mut Context, now: Now, key: K, rounds: Rounds) {
-        if !core.phase.is_joined() {
+        if !core.phase.has_synced() {
             return;
         }
         let is_full = self.by_key.len() >= ANNOUNCED_MAX;

@@ -56,7 +56,7 @@ fn exchange(one: &mut Node, others: &mut [Node], mut alter: impl FnMut(&mut Requ
     while now.mono < after(100).mono {
         let before = std::mem::replace(&mut listed, one.members.list().len() + 1);
         traffic.step_max = traffic.step_max.max(listed - before);
-        traffic.joined_with = traffic.joined_with.or(one.is_joined().then_some(listed));
+        traffic.joined_with = traffic.joined_with.or(one.has_synced().then_some(listed));
         rpcs.extend(drain(one).into_iter().filter(|effect| matches!(effect, Effect::Rpc { .. })));
         let Some(Effect::Rpc { id, to, request, .. }) = rpcs.pop_front() else {
             now.mono = one.next_timeout().unwrap().max(now.mono);

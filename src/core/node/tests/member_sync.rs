@@ -275,7 +275,7 @@ fn node_that_was_alone_syncs_as_soon_as_the_first_member_is_there() {
     let sender = Box::new(member_entry(2, Liveness::Alive));
     let request = Request::Sync { sender, members: None, specs: [0; 16] }.to_bytes();
     node.handle_request(alone_until, worker(2), &request).unwrap();
-    assert!(!node.is_joined());
+    assert!(!node.has_synced());
     drain(&mut node);
     node.handle_timeout(after(41_000));
     let to_first = |effect: Effect| matches!(effect, Effect::Rpc { peer, .. } if peer == Some(id(2)));

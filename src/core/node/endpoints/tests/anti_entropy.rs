@@ -111,7 +111,7 @@ fn begin_sync(world: &mut World) {
 #[test]
 fn first_sync_takes_many_steps_and_the_node_has_joined_only_after_the_last() {
     let mut world = starting_behind();
-    while !world.node(0).is_joined() {
+    while !world.node(0).has_synced() {
         let before = endpoints_at_0(&world);
         world.step();
         assert!(endpoints_at_0(&world) - before <= 400, "{before} to {}", endpoints_at_0(&world));
@@ -146,5 +146,5 @@ fn joining_node_that_has_the_first_deltas_of_a_reply_from_another_node_asks_for_
     let reply = EndpointReply::Deltas { deltas, more: true, was_new: false, excluded_owners: Vec::new() };
     let Node { core, members, endpoints, .. } = world.node_mut(0);
     endpoints.handle_reply(core, members.list(), now, peer, 2, reply);
-    assert!(!world.node(0).is_joined());
+    assert!(!world.node(0).has_synced());
 }

@@ -485,7 +485,7 @@ fn node_has_all_tables_when_it_has_joined_or_attached() {
     world.run_for(100 * MS);
     world.events.clear();
     world.start(5);
-    while !world.node(5).is_joined() {
+    while !world.node(5).has_synced() {
         world.run_for(MS);
     }
     assert_eq!(world.node(5).endpoints().attached(net()).filter(|owner| *owner != id(5)).count(), 5);
@@ -497,7 +497,7 @@ fn node_has_all_tables_when_it_has_joined_or_attached() {
     world.set(0, 2, Some(web(6)));
     world.run_for(100 * MS);
     world.start(4);
-    while !world.node(4).is_joined() {
+    while !world.node(4).has_synced() {
         world.run_for(MS / 4);
     }
     assert_eq!((world.get(4, 0, 2), world.get(4, 1, 1)), (Some(web(6)), Some(large())));
