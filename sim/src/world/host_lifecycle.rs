@@ -372,6 +372,14 @@ impl World {
         self.cut_paths(one, other, true)
     }
 
+    /// Drops only the datagrams from any of `from` to any of `to`. Returns the id for [`World::heal`].
+    pub fn cut_udp(&mut self, from: &[HostId], to: &[HostId]) -> u64 {
+        let [from, to] = [from, to].map(|hosts| hosts.iter().map(|host| host.index()).collect());
+        let id = self.net.next_manual_id();
+        self.begin_net_fault(id, &Path { from, to, udp_only: true, ..Path::default() }, Effect::Cut);
+        id
+    }
+
     fn cut_paths(&mut self, from: &[HostId], to: &[HostId], both: bool) -> u64 {
         let [from, to] = [from, to].map(|hosts| hosts.iter().map(|host| host.index()).collect());
         let id = self.net.next_manual_id();

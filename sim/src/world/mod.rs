@@ -71,7 +71,7 @@ mod watchers;
 
 use std::net::SocketAddr;
 
-use gossipd::node::{Config, Node};
+use gossipd::node::{Config, Node, Now};
 use gossipd::record::{NodeId, Status};
 use gossipd::wire::KeyAgreement;
 
@@ -200,6 +200,11 @@ impl World {
     /// Virtual time, in microseconds.
     pub const fn now_us(&self) -> u64 {
         self.events.now_us()
+    }
+
+    /// The clocks of a host.
+    pub fn now_of(&self, host: HostId) -> Now {
+        self.host(host).now(self.now_us())
     }
 
     /// Runs until virtual time `until_us`, or until the moment of an aimed fault.

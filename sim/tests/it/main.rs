@@ -31,6 +31,7 @@ mod spread;
 mod stepped;
 mod storms;
 mod tables;
+mod undecided;
 
 use gossip_sim::{HostId, Setup, World};
 use testkit::skip;

@@ -402,8 +402,10 @@ impl Daemon {
         let left = FIRST_SYNC_DEADLINE.saturating_sub(membership.started.elapsed());
         let synced = async {
             // A node that waits for a late member serves what it has. One that only has a last question to a running member answers after that.
-            let _ =
-                membership.core.wait(|progress| progress.is_complete || progress.has_synced && !progress.is_forming).await;
+            let _ = membership
+                .core
+                .wait(|progress| progress.is_complete || progress.has_synced && !progress.is_forming)
+                .await;
             let _ = timeout(LAST_QUESTION, membership.core.wait(|progress| progress.is_complete)).await;
         };
         tokio::select! {

@@ -63,6 +63,11 @@ impl Node {
         self.core.is_complete
     }
 
+    /// The members that stay suspect, because too few other members confirm their failure.
+    pub fn unconfirmed_suspects(&self, now: Now) -> Vec<NodeId> {
+        self.detector.unconfirmed_suspects(&self.core, self.members.list(), now)
+    }
+
     /// The tables that this node has not received for 10 s.
     pub fn missing_tables(&self, now: Now) -> super::MissingTables {
         self.endpoints.missing_tables(&self.core, self.members.list(), now)

@@ -39,10 +39,3 @@ pub(super) fn choose(core: &mut Context, members: &MemberList, count: usize) -> 
     chosen.truncate(count);
     chosen
 }
-
-/// The number of members that could probe `target` for this node, up to `enough`.
-pub(super) fn possible_probers(members: &MemberList, target: NodeId, enough: usize) -> usize {
-    let active = (0..members.active_count()).filter_map(|at| members.active_at(at));
-    let others = active.map(|member| member.swim.identity.id).filter(|id| *id != target);
-    others.filter(|id| !is_suspect(members, *id)).take(enough).count()
-}

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::signs::unseen_max;
 use super::timeouts::answers_due;
 use crate::node::config::Config;
 
@@ -115,6 +116,8 @@ pub(super) struct Facts {
     /// Time since the probe began, and since the target answered last.
     pub(super) age: Duration,
     pub(super) silent: Duration,
+    /// Time without a sign of the target by any path, in which this node has watched.
+    pub(super) unseen: Duration,
     pub(super) times: Times,
     /// Rounds in which enough probers have failed, and how many of them lead to no suspicion.
     pub(super) failed_rounds: u32,
@@ -148,6 +151,8 @@ pub(super) enum Step {
     AskMore,
     AwaitProcess,
     Suspect,
+    /// The same without the reports of probers.
+    SuspectUnconfirmed,
     Down,
 }
 
@@ -166,8 +171,11 @@ pub(super) fn decide(facts: &Facts, config: &Config) -> Step {
         return Step::Defer;
     }
     let quiet = quiet_time(facts, config);
+    let is_unseen = facts.standing == Standing::Ready && facts.unseen >= unseen_max(config);
     match facts.phase {
         Phase::Deferred => Step::StartOver,
+        // Whatever keeps the rounds from deciding. The target can refute a suspicion, so no quorum is needed.
+        Phase::Round(_) | Phase::Unresponsive if is_unseen => Step::SuspectUnconfirmed,
         Phase::Pinging | Phase::Round(_) if !quiet.is_zero() => Step::StayQuiet(quiet),
         // Most overdue answers are lost packets, and a further ping is cheaper than a round.
         Phase::Pinging if facts.machine.icmp_refused => Step::BeginRound,

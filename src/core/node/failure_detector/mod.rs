@@ -12,8 +12,24 @@
 //!   ping it, and send its signed refutation back. So a member is not lost while one other member reaches it.
 //! * The suspect stays silent, and two probers fail again: it is `Down`. Two signed reports, this node's and a prober's, prove that to all.
 //!
-//! So a node needs answers of other members to suspect a member. A node that is deaf, cut off, overloaded or paused does no
-//! harm. `decision::decide` has each rule and each exception, with its reason. Profiles differ in numbers only.
+//! * No round can decide, and the target gives no sign for 10 s: it is `Suspect` all the same. That is no proof for `Down`.
+//!
+//! So a node needs answers of other members to declare a member down. A node that is deaf, cut off, overloaded or paused does no
+//! harm. Profiles differ in numbers only.
+//!
+//! # Who decides
+//! `decision::decide` chooses each step of a probe, and has the reasons. These functions decide beside it:
+//!
+//! | function | decides |
+//! |---|---|
+//! | [`Detector::start`], `make_room`, [`Detector::watch_machine`] | whether a probe begins, and whether it watches only the machine |
+//! | `answered`, [`Detector::handle_result`], [`Detector::handle_connection`] | whether an answer counts, and ends the probe |
+//! | [`Detector::check_isolation`] | whether this node is isolated, which ends all probes |
+//! | [`Detector::quorum`], `Probe::failed` | how many reports a round needs, and which reports count |
+//! | [`Detector::awaits_far_prober`] | whether a verdict waits for another region |
+//! | `Probe::follow_signs`, [`Detector::take_step`] | what is a sign of the target, and which suspicions are unconfirmed |
+//! | `follow_standing` | whether the target is ready, restarting or suspect |
+//! | [`Detector::handle_request`], `report_failure` | what this node reports as a prober |
 //!
 //! # A failed machine, step by step
 //! Times count from the due heartbeat, with the default profile. The target has failed up to 210 ms earlier. An overdue ack of
@@ -40,6 +56,7 @@
 //! | `heartbeat` | sends and expects heartbeats |
 //! | `probe` | the state of a probe |
 //! | `decision` | the next step of a probe (pure) |
+//! | `signs` | the time without a sign of the target, and suspicions that no prober has confirmed |
 //! | `timeouts` | how long rounds last, and how often a target is pinged (pure) |
 //! | `probing`, `answers` | start a probe and carry out its steps; take what it hears |
 //! | `probers`, `far_probers` | choose the probers of a round, and probers in other regions |
@@ -62,9 +79,10 @@ mod probe;
 mod probers;
 mod probing;
 mod restarts;
+mod signs;
 mod timeouts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -81,7 +99,6 @@ use super::events::{Degraded, Event, RpcError};
 use super::members::member::{Identity, Member, SwimState};
 use super::members::member_list::MemberList;
 use super::mutants::Mutant;
-use super::suspects::is_suspect;
 use super::time::{Instant, Now, micros};
 use super::timer_table::Alarm;
 use crate::record::NodeId;
@@ -138,6 +155,8 @@ pub(super) struct Detector {
     probes: BTreeMap<NodeId, Probe>,
     /// Probes for other members, by target and requester.
     indirect: BTreeMap<(NodeId, NodeId), IndirectProbe>,
+    /// Members that were suspected without the reports of probers, until they are alive again or removed.
+    unconfirmed: BTreeSet<NodeId>,
     heartbeats: Heartbeats,
     paths: DirectPaths,
     history: History,
@@ -235,6 +254,7 @@ impl Detector {
     /// A member was removed from the list.
     pub(super) fn forget(&mut self, id: NodeId) {
         self.history.remove(id);
+        self.unconfirmed.remove(&id);
     }
 
     /// A member that was suspect or down is alive. `old`: how it was listed. `is_starting`: its process has begun a moment ago, and is the
@@ -248,6 +268,7 @@ impl Detector {
         is_starting: bool,
     ) {
         let id = old.swim.identity.id;
+        self.unconfirmed.remove(&id);
         let is_late = old.swim.liveness == Liveness::Down
             || now.since(old.since_ms) > timeouts::refutation(&core.config, members.trip(id));
         if is_late && is_starting {
@@ -311,8 +332,9 @@ impl Detector {
     pub(super) fn check_isolation(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         self.health.note_nonce(now, core.last_nonce());
         let silent = now.mono - self.health.last_heard();
-        let is_missed =
-            |probe: &&Probe| probe.standing != Standing::Restarting && !is_suspect(members, probe.target.id);
+        let is_missed = |probe: &&Probe| {
+            probe.standing != Standing::Restarting && !self.is_confirmed_suspect(members, probe.target.id)
+        };
         if !core.config.has(Mutant::NeverIsolated)
             && !self.health.is_isolated()
             && members.active_count() > 1
@@ -331,12 +353,15 @@ impl Detector {
 
     /// Another member suspects one that this node has heard within the last cycle of heartbeats. This node tells it at once: gossip
     /// may be too slow, and the members that suspect it may not reach it. If it answers, this node spreads the refutation.
-    pub(super) fn tell_suspect(&self, core: &mut Context, members: &MemberList, now: Now, suspect: Identity) {
+    pub(super) fn tell_suspect(&mut self, core: &mut Context, members: &MemberList, now: Now, suspect: Identity) {
         // A probe under way tells it, too.
-        if heartbeat::is_partner(core, members, now, suspect.id)
-            && core.phase.is_member()
-            && !self.is_probing(suspect.id)
-        {
+        if !core.phase.is_member() || self.is_probing(suspect.id) {
+            return;
+        }
+        if members.get(suspect.id).is_some_and(|member| member.tcp_only) {
+            // Only the connection of a probe reaches it.
+            self.start(core, members, now, suspect.id, Trigger::Doubt);
+        } else if heartbeat::is_partner(core, members, now, suspect.id) {
             ping(core, members, suspect);
         }
     }

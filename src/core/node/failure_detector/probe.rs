@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::decision::{Machine, Phase, Standing, Tcp};
+use super::signs::Unseen;
 use super::timeouts::Pace;
 use crate::node::context::Context;
 use crate::node::members::member::{Identity, SwimState};
@@ -28,6 +29,7 @@ pub(super) struct Probe {
     pub(super) started: Instant,
     /// When the target has answered last, or else when the probe began.
     pub(super) silent_since: Instant,
+    pub(super) unseen: Unseen,
     /// Alarms in this phase.
     pub(super) steps: u32,
     /// Rounds in which enough probers failed.
@@ -90,6 +92,7 @@ impl Probe {
             first_nonce: core.last_nonce().wrapping_add(1),
             started: now.mono,
             silent_since: now.mono,
+            unseen: Unseen::new(now),
             steps: 0,
             failed_rounds: 0,
             rounds_without_quorum: 0,

@@ -67,27 +67,34 @@ pub(super) fn quorum_trip(members: &MemberList, probers: &[Prober]) -> Duration 
     trips.get(QUORUM - 1).or(trips.last()).copied().unwrap_or_default()
 }
 
-/// Failed probers that a decision needs now; none: no other member can probe the target.
-pub(super) fn quorum(core: &Context, members: &MemberList, now: Now, probe: &Probe) -> Option<usize> {
-    if core.config.has(Mutant::NoIndirectProbes) {
-        return Some(0);
-    }
-    let unable = probe.count(|result| *result == ProbeResult::Inconclusive);
-    let possible = suspects::possible_probers(members, probe.target.id, unable + QUORUM + 1);
-    // After a long time without a quorum, the members that this node hears have to be enough.
-    let has_waited = now.mono >= probe.started + core.config.alone_timeout;
-    if has_waited && probe.rounds_without_quorum > 0 && possible > 0 {
-        return Some(heard_since(members, lately(core, now), probe.target.id).len().clamp(1, QUORUM));
-    }
-    // A prober that cannot probe does not count. In a small cluster the others have to be enough, without one of them:
-    // it may hide the failure.
-    match possible.saturating_sub(unable) {
-        0 => None,
-        able => Some((able - 1).clamp(1, QUORUM)),
-    }
-}
-
 impl Detector {
+    /// Failed probers that a decision needs now; none: no other member can probe the target.
+    pub(super) fn quorum(&self, core: &Context, members: &MemberList, now: Now, probe: &Probe) -> Option<usize> {
+        if core.config.has(Mutant::NoIndirectProbes) {
+            return Some(0);
+        }
+        let unable = probe.count(|result| *result == ProbeResult::Inconclusive);
+        let possible = self.possible_probers(members, probe.target.id, unable + QUORUM + 1);
+        // After a long time without a quorum, the members that this node hears have to be enough.
+        let has_waited = now.mono >= probe.started + core.config.alone_timeout;
+        if has_waited && probe.rounds_without_quorum > 0 && possible > 0 {
+            return Some(heard_since(members, lately(core, now), probe.target.id).len().clamp(1, QUORUM));
+        }
+        // A prober that cannot probe does not count. In a small cluster the others have to be enough, without one of them:
+        // it may hide the failure.
+        match possible.saturating_sub(unable) {
+            0 => None,
+            able => Some((able - 1).clamp(1, QUORUM)),
+        }
+    }
+
+    /// The number of members that could probe `target` for this node, up to `enough`.
+    pub(super) fn possible_probers(&self, members: &MemberList, target: NodeId, enough: usize) -> usize {
+        let active = (0..members.active_count()).filter_map(|at| members.active_at(at));
+        let others = active.map(|member| member.swim.identity.id).filter(|id| *id != target);
+        others.filter(|id| !self.is_confirmed_suspect(members, *id)).take(enough).count()
+    }
+
     /// The probers of the next round.
     pub(super) fn choose_probers(
         &self,

@@ -7,11 +7,11 @@ use super::history::Answers;
 use super::local_health::LATE;
 use super::probe::{Probe, Prober, Request, Round};
 use super::timeouts::{self, FIRST_PINGS, PINGS_PER_ROUND, UNRESPONSIVE_ROUNDS};
-use super::{Detector, PROBES_MAX, Trigger, Verdict, is_unheard, ping, probers, suspicion};
+use super::{Detector, PROBES_MAX, Trigger, Verdict, is_unheard, ping, probers, signs, suspicion};
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::members::member_list::MemberList;
 use crate::node::mutants::Mutant;
-use crate::node::suspects::{is_suspect, possible_probers};
+use crate::node::suspects::is_suspect;
 use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
@@ -118,7 +118,7 @@ impl Detector {
             _ if !self.health.is_reliable(now) => {}
             Phase::Round(_) if is_odd && is_taken => self.ask_probers(core, members, now, target),
             // Without probers, a round lasts for seconds.
-            Phase::Round(_) if is_last_of_round && possible_probers(members, target, 1) == 0 => {
+            Phase::Round(_) if is_last_of_round && self.possible_probers(members, target, 1) == 0 => {
                 self.connect(core, members, target)
             }
             Phase::Unresponsive if !is_odd => self.connect(core, members, target),
@@ -186,7 +186,7 @@ impl Detector {
                 failed: probe.failed(),
                 refused: probe.count(|result| *result == ProbeResult::Refused),
                 unresponsive: probe.count(|result| *result == ProbeResult::Unresponsive),
-                quorum: probers::quorum(core, members, now, probe),
+                quorum: self.quorum(core, members, now, probe),
                 awaits_far_prober: self.awaits_far_prober(core, members, now, probe),
             }),
         };
@@ -206,15 +206,20 @@ impl Detector {
             machine: probe.machine,
             age: now.mono - probe.started,
             silent: now.mono - probe.silent_since,
+            unseen: probe.unseen.time,
             times,
             failed_rounds: probe.failed_rounds,
             extra_rounds,
-            // After a pause, results that have waited come before the overdue timers, which tell of the pause.
-            is_reliable: self.health.is_reliable(now) && core.timers.overdue(now.mono) <= LATE,
+            is_reliable: self.is_on_time(core, now),
             spares_link,
             needs_connection: members.get(target).is_some_and(|member| member.tcp_only)
                 || may_be_quiet && shares_address(members, target),
         }
+    }
+
+    /// After a pause, results that have waited come before the overdue timers, which tell of the pause.
+    fn is_on_time(&self, core: &Context, now: Now) -> bool {
+        self.health.is_reliable(now) && core.timers.overdue(now.mono) <= LATE
     }
 
     fn times(&self, core: &Context, members: &MemberList, now: Now, target: NodeId) -> Times {
@@ -250,7 +255,10 @@ impl Detector {
         now: Now,
         target: NodeId,
     ) -> Option<Verdict> {
-        follow_standing(members, now, self.probes.get_mut(&target)?);
+        let is_on_time = self.is_on_time(core, now);
+        let probe = self.probes.get_mut(&target)?;
+        follow_standing(members, now, probe);
+        probe.follow_signs(&core.config, members, now, is_on_time);
         self.add_far_probers(core, members, now, target);
         let facts = self.facts(core, members, now, self.probes.get(&target)?);
 
@@ -282,6 +290,10 @@ impl Detector {
             }
             step @ (Step::AskOthers | Step::AskMore) => {
                 probe.rounds_without_quorum = probe.rounds_without_quorum.saturating_add(1);
+                // Another member has raised the suspicion, and may have had no reports either.
+                if facts.standing.is_suspect() && facts.unseen >= signs::unseen_max(&core.config) {
+                    self.unconfirmed.insert(target);
+                }
                 core.stats.rounds_without_quorum += 1;
                 self.health.lacked_quorum();
                 self.begin_round(core, members, now, target, step == Step::AskMore);
@@ -295,8 +307,11 @@ impl Detector {
                 }
                 self.set_alarm(core, members, now, target, facts.times.process.saturating_sub(facts.age));
             }
-            Step::Suspect => {
+            step @ (Step::Suspect | Step::SuspectUnconfirmed) => {
                 let identity = probe.target;
+                if step == Step::SuspectUnconfirmed {
+                    self.unconfirmed.insert(target);
+                }
                 core.stats.probes_failed += 1;
                 if !members.trip(target).is_zero() {
                     self.search_far_members(core, members, now);

@@ -1,7 +1,8 @@
 //! The rules of `decide`, row by row.
 
 use super::Step::{
-    AskMore, AskOthers, AwaitProcess, BeginRound, ConfirmAgain, Defer, Down, StartOver, StayQuiet, Suspect, Wait,
+    AskMore, AskOthers, AwaitProcess, BeginRound, ConfirmAgain, Defer, Down, StartOver, StayQuiet, Suspect,
+    SuspectUnconfirmed, Wait,
 };
 use super::*;
 
@@ -26,6 +27,7 @@ const NEW: Facts = Facts {
     machine: Machine { tcp: Tcp::NotTried, last_tcp: Tcp::NotTried, icmp_refused: false },
     age: ms(0),
     silent: ms(0),
+    unseen: ms(0),
     times: TIMES,
     failed_rounds: 0,
     extra_rounds: 0,
@@ -146,6 +148,22 @@ fn node_without_enough_reports_suspects_no_member_unless_it_has_no_prober() {
         ("a cluster of two", at(100, silent(alone, NEW)), Wait(ms(2_900))),
         ("its time is up", at(3_000, silent(alone, NEW)), Suspect),
     ]);
+}
+
+#[test]
+fn ready_target_without_a_sign_for_ten_seconds_is_suspect_and_not_down() {
+    let few = Results { failed: 0, elapsed: ms(150), ..FAILED };
+    let unseen = |unseen_ms, facts| Facts { unseen: ms(unseen_ms), ..at(60_000, facts) };
+    check(&[
+        ("it has given a sign", unseen(9_999, silent(few, NEW)), AskMore),
+        ("no report comes", unseen(10_000, silent(few, NEW)), SuspectUnconfirmed),
+        ("its machine refuses", unseen(10_000, with(Tcp::Refused, Phase::Round(few), NEW)), SuspectUnconfirmed),
+        ("that is no proof", unseen(60_000, silent(few, SUSPECT)), AskMore),
+        ("a restart", unseen(60_000, silent(few, Facts { standing: Standing::Restarting, ..NEW })), AskMore),
+        ("this node is late", unseen(10_000, silent(few, Facts { is_reliable: false, ..NEW })), Defer),
+    ]);
+    let step = |unseen_ms| decide(&unseen(unseen_ms, silent(few, NEW)), &Config::wan());
+    assert_eq!([step(19_999), step(20_000)], [AskMore, SuspectUnconfirmed], "twice the time of two nodes");
 }
 
 #[test]
