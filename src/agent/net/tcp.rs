@@ -140,6 +140,14 @@ pub(crate) enum StreamError {
     Message(io::Error),
 }
 
+/// Whether this machine has no descriptor, port or memory left. The failure detector does not count the time of such errors, so only
+/// errors that are known to say nothing about the destination belong here.
+fn lacks_resources(error: &io::Error) -> bool {
+    use nix::errno::Errno::{self, EADDRINUSE, EADDRNOTAVAIL, EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM, ENOSPC};
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(errno, Some(EMFILE | ENFILE | EADDRINUSE | EADDRNOTAVAIL | EAGAIN | ENOBUFS | ENOMEM | ENOSPC))
+}
+
 impl StreamError {
     /// The error as the protocol core classifies it.
     pub(crate) fn outcome(&self) -> RpcError {
@@ -147,12 +155,10 @@ impl StreamError {
         match self {
             Self::Connect(error) => match error.kind() {
                 Kind::ConnectionRefused => RpcError::Refused,
-                Kind::HostUnreachable | Kind::NetworkUnreachable | Kind::NetworkDown | Kind::TimedOut => {
-                    RpcError::Unreachable
-                }
                 Kind::ConnectionReset | Kind::ConnectionAborted => RpcError::Broken,
-                // This machine has no descriptor, port or memory left, or its firewall forbids the connection.
-                _ => RpcError::NotSent,
+                _ if lacks_resources(error) => RpcError::NotSent,
+                // Also a route of this machine that ends the way: `blackhole` gives EINVAL, and `prohibit` EACCES.
+                _ => RpcError::Unreachable,
             },
             Self::Deadline { stage: Stage::Connecting, .. } => RpcError::Unreachable,
             Self::Deadline { stage: Stage::Handshake | Stage::Sending | Stage::Waiting, .. } => RpcError::Unresponsive,
@@ -504,8 +510,6 @@ mod tests {
         }
     }
 
-    /// `errno` of "too many open files".
-    const EMFILE: i32 = 24;
     /// Longer than any test: only an answer ends the wait.
     const LONG: Duration = TIMEOUT_MAX;
     /// Short, but long enough for an answer of this machine's kernel.
@@ -601,6 +605,7 @@ mod tests {
 
     #[test]
     fn each_error_has_its_rpc_error() {
+        use nix::errno::Errno;
         let after = Duration::from_secs(1);
         let late = |stage| StreamError::Deadline { stage, after };
         let connect = |kind: io::ErrorKind| StreamError::Connect(kind.into());
@@ -614,9 +619,11 @@ mod tests {
             (connect(io::ErrorKind::NetworkUnreachable), RpcError::Unreachable),
             (connect(io::ErrorKind::TimedOut), RpcError::Unreachable),
             (connect(io::ErrorKind::ConnectionReset), RpcError::Broken),
-            (StreamError::Connect(io::Error::from_raw_os_error(EMFILE)), RpcError::NotSent),
-            (connect(io::ErrorKind::AddrNotAvailable), RpcError::NotSent),
-            (connect(io::ErrorKind::PermissionDenied), RpcError::NotSent),
+            (StreamError::Connect(Errno::EMFILE.into()), RpcError::NotSent),
+            (StreamError::Connect(Errno::EADDRNOTAVAIL.into()), RpcError::NotSent),
+            (StreamError::Connect(Errno::EINVAL.into()), RpcError::Unreachable),
+            (StreamError::Connect(Errno::EACCES.into()), RpcError::Unreachable),
+            (StreamError::Connect(Errno::EPERM.into()), RpcError::Unreachable),
             (StreamError::Tls(io::ErrorKind::UnexpectedEof.into()), RpcError::Broken),
             (StreamError::Tls(io::ErrorKind::InvalidData.into()), RpcError::WrongPeer),
             (StreamError::WrongCluster, RpcError::WrongPeer),

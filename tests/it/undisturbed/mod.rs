@@ -7,3 +7,4 @@ mod fleet_faults;
 mod mixed;
 mod patience;
 mod regions;
+mod undecided;
