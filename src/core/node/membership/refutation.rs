@@ -17,7 +17,7 @@ use crate::node::members::member::{Identity, SwimState};
 use crate::node::members::stored_meta::StoredMeta;
 use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
-use crate::node::time::{Instant, Now, times};
+use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, Version};
 use crate::wire::evidence::Evidence;
@@ -30,10 +30,9 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// Beyond that number, a node may take a new generation once in so long. Else it would stay down for most of the window after its link is
 /// good again, or after a change of its address, and a copy of its disk would speak under its id for as long.
 const SLOW_INTERVAL: Duration = Duration::from_millis(4_500);
-/// How long one member is not believed again without proof that it lists this node as down, at most.
-const TOLD_INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// That time for each further member that is up. One of them could have proven the failure.
-const TOLD_INTERVAL_SHARE: Duration = Duration::from_secs(8);
+/// How long one member is not believed again without proof that it lists this node as down. So a member that lies cannot use up
+/// [`NEW_GENERATIONS_MAX`], and a second mistake of an honest member is soon over.
+const TOLD_INTERVAL: Duration = Duration::from_secs(8);
 /// Such members remembered, at most.
 const TELLERS_MAX: usize = 1_024;
 /// The first pause of a node that no member has reached since its last new generation. It doubles each time.
@@ -290,13 +289,12 @@ impl Members {
 
     /// `by` holds this node to be down, and ignores it until it has a new generation. It may have found out alone, so there
     /// is no proof. Then this node believes it once in a while, so that a single member cannot make it change its generation
-    /// again and again. The fewer members are up, the more often it believes one: the last other one always, as there never is
-    /// a proof. It also believes a member again that was down here meanwhile ([`OwnGenerations::lost_contact`]).
+    /// again and again. It always believes the last other member, as there never is a
+    /// proof. It also believes a member again that was down here meanwhile ([`OwnGenerations::lost_contact`]).
     pub(super) fn told_down(&mut self, parts: &mut Parts<'_>, now: Now, by: Identity) {
         // A message of a generation that has been replaced does not count.
         let is_replaced = self.list.swim(by.id).is_some_and(|known| known.identity.supersedes(&by));
-        let further = self.list.active_count().saturating_sub(1);
-        let interval = times(TOLD_INTERVAL_SHARE, further).min(TOLD_INTERVAL_MAX);
+        let interval = if self.list.active_count() > 1 { TOLD_INTERVAL } else { Duration::ZERO };
         let told = &mut self.generations.told;
         // Others may have rightly listed an isolated node as down.
         let isolation_changed = parts.detector.health().isolation_changed();

@@ -129,6 +129,18 @@ fn member_without_proof_is_believed_once_in_a_while_that_this_node_is_down() {
 }
 
 #[test]
+fn member_of_a_large_cluster_is_believed_again_after_eight_seconds() {
+    let mut harness = three_nodes();
+    (4..=12).for_each(|n| _ = harness.receive_update(identity(n), 0, Liveness::Alive));
+    assert!(harness.status(12).is_some_and(Status::is_up));
+    let told = |ms| {
+        harness.receive_at(after(ms), &swim_payload_to(harness.node.identity(), Message::TurnUndead, &[]));
+        harness.node.stats().new_generations
+    };
+    assert_eq!([0, 7_999, 8_000].map(told), [1, 1, 2]);
+}
+
+#[test]
 fn member_that_was_down_here_is_believed_again_at_once() {
     let mut harness = three_nodes();
     let told = |harness: &mut Harness| {
