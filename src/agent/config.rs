@@ -608,6 +608,7 @@ impl Settings {
         let data_path = Given::new("data_path_addr", "--data-path-addr", overrides.data_path_addr, file.data_path_addr);
         let on_terminate = Given::new("on_terminate", "--on-terminate", overrides.on_terminate, file.on_terminate);
         let restart_grace = Given::new("restart_grace", "--restart-grace", overrides.restart_grace, file.restart_grace);
+        let restart_grace_s = restart_grace.checked(restart_grace_s)?.unwrap_or(RESTART_GRACE_S_DEFAULT);
         let dns_listen = Given::new("dns.listen", "--dns-listen", overrides.dns_listen, file.dns.listen);
         let log_format = Given::new("log.format", "--log-format", overrides.log_format, file.log.format);
         let forget_after = Given::new("forget_after", "--forget-after", overrides.forget_after, file.forget_after);
@@ -620,7 +621,7 @@ impl Settings {
             port: overrides.port.or(file.port).unwrap_or(DEFAULT_PORT),
             availability: Given::in_file("availability", file.availability).parsed()?.unwrap_or_default(),
             on_terminate: on_terminate.parsed()?.unwrap_or(OnTerminate::Stop),
-            restart_grace_s: restart_grace.checked(restart_grace_s)?.unwrap_or(RESTART_GRACE_S_DEFAULT),
+            restart_grace_s,
             labels,
             instance_data: file.instance_data.unwrap_or_else(|| INSTANCE_DATA.into()),
             socket: overrides.socket.or(file.api.socket).unwrap_or_else(|| DEFAULT_SOCKET.into()),
@@ -645,6 +646,7 @@ impl Settings {
                 << 20,
             protocol: Protocol {
                 forget_after: forget_after.checked(retention)?.flatten(),
+                restart_grace: Duration::from_secs(restart_grace_s.into()),
                 ..file.protocol.over(profile)?
             },
         })

@@ -1,5 +1,7 @@
 //! When a node trusts its lists: after a restart of one daemon or of all, and while it cannot send.
 
+use std::time::Duration;
+
 use gossip_sim::scenario::plan::Disk;
 use gossip_sim::scenario::write_workload::{NETWORK, network_id};
 use gossip_sim::{HostId, Setup, World};
@@ -77,17 +79,67 @@ fn nodes_that_restart_together_are_complete_only_with_the_table_of_a_late_node()
 }
 
 #[test]
-fn nodes_go_on_without_a_member_that_stays_off_after_ten_seconds() {
+fn nodes_go_on_without_a_member_that_stays_off_ten_seconds_after_their_first_sync() {
     for (seed, profile) in (1..).zip(PROFILES) {
         let (mut world, hosts) = cluster(seed, profile);
         hosts.iter().for_each(|host| world.crash(*host));
         hosts[..4].iter().for_each(|host| world.restart_with(*host, Disk::Intact, false));
         world.run_for(9_900 * MS);
         assert!(!hosts.iter().any(|host| is_complete(&world, *host)), "seed {seed}");
-        world.run_for(200 * MS);
+        world.run_for(1_200 * MS);
         let has_gone_on =
             |host: &HostId| is_complete(&world, *host) && world.status(*host, hosts[4]) == Some(Status::Down);
         assert!(hosts[..4].iter().all(has_gone_on), "seed {seed}");
+    }
+}
+
+#[test]
+fn nodes_that_start_long_before_their_network_wait_for_a_late_member() {
+    for (seed, profile) in (1..).zip(PROFILES) {
+        let (mut world, hosts) = cluster(seed, profile);
+        hosts.iter().for_each(|host| world.crash(*host));
+        let switch = world.split(&hosts, &hosts);
+        world.split(&hosts[..4], &hosts[4..]);
+        hosts.iter().for_each(|host| world.restart_with(*host, Disk::Intact, false));
+        world.run_for(12 * SECOND);
+        world.heal(switch);
+
+        let is_any_complete = |world: &World| hosts.iter().any(|host| is_complete(world, *host));
+        assert_eq!(world.run_until(world.now_us() + 9_900 * MS, is_any_complete), None, "seed {seed}");
+        world.run_for(60 * SECOND);
+        let complete: Vec<_> = hosts.iter().map(|host| is_complete(&world, *host)).collect();
+        assert_eq!(complete, [true, true, true, true, false], "the last node reaches no member; seed {seed}");
+    }
+}
+
+#[test]
+fn nodes_that_restart_together_wait_for_their_restart_grace_within_ten_to_sixty_seconds() {
+    for (grace_s, waited_s) in [(0, 10), (25, 25), (3_600, 60)] {
+        let (mut world, hosts) =
+            cluster(1, Config { restart_grace: Duration::from_secs(grace_s), ..Config::patient() });
+        hosts.iter().for_each(|host| world.kill(*host));
+        hosts[..4].iter().for_each(|host| world.restart_with(*host, Disk::Intact, false));
+        let start_us = world.now_us();
+        let complete_us = world.run_until(start_us + 90 * SECOND, |world| is_complete(world, hosts[0])).unwrap();
+        assert_eq!((complete_us - start_us) / SECOND, waited_s);
+    }
+}
+
+#[test]
+fn minority_that_restarts_in_a_partition_lists_all_members_when_it_is_complete() {
+    for ((seed, profile), restarting) in (1..).zip(PROFILES).zip([2, 2, 1]) {
+        let (mut world, hosts) = cluster(seed, profile);
+        world.split(&hosts[..2], &hosts[2..]);
+        world.run_for(30 * SECOND);
+        hosts[..restarting].iter().for_each(|host| world.kill(*host));
+        hosts[..restarting].iter().for_each(|host| world.restart_with(*host, Disk::Intact, false));
+        let are_complete = |world: &World| {
+            for host in hosts[..2].iter().filter(|host| is_complete(world, **host)) {
+                assert!(hosts[2..].iter().all(|lost| world.status(*host, *lost) == Some(Status::Down)), "seed {seed}");
+            }
+            hosts[..2].iter().all(|host| is_complete(world, *host))
+        };
+        world.run_until(world.now_us() + 2 * SECOND, are_complete).expect("no restart waits for that");
     }
 }
 

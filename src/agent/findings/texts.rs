@@ -111,7 +111,7 @@ impl MemberFacts {
             ),
             Code::NotSynced if !self.is_joined && self.has_synced => report(
                 "several nodes have just started, and this node has not heard from all members yet: nodes and endpoints may be missing",
-                "wait: this ends when they answer, or 10 s after the start of gossipd",
+                "wait: this ends when they answer, or 10 s after the first sync; with a longer restart_grace, after that time, up to 60 s",
             ),
             Code::NotSynced if !self.is_joined => report(
                 "no sync with another member has succeeded since gossipd started: the list of nodes may be incomplete",

@@ -104,6 +104,9 @@ pub struct Config {
     /// A shorter time for that, in groups whose machines come and go. It applies only while this node can tell a machine that is
     /// gone from a partition.
     pub forget_after: Option<Duration>,
+    /// The window that this node announces for its restarts. If several nodes start together, it waits so long for the others, within
+    /// 10 to 60 s.
+    pub restart_grace: Duration,
     /// How long a session key for datagrams is used, on average. It must be more than 80 s.
     /// * Lower: a key that is stolen from memory opens less; each change costs one broadcast of node metadata.
     /// * Higher: fewer broadcasts.
@@ -138,6 +141,7 @@ impl Config {
             left_retention: Duration::from_secs(24 * 3_600),
             down_retention: Duration::from_secs(72 * 3_600),
             forget_after: None,
+            restart_grace: Duration::from_secs(10),
             session_key_ttl: Duration::from_secs(12 * 3_600),
             #[cfg(feature = "mutants")]
             mutant: None,

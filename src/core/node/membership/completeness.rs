@@ -4,7 +4,9 @@
 //! |---|---|
 //! | after a sync with a node whose lists are complete | it *vouches* for the members, and for the networks that it is attached to |
 //! | when this node has the present tables of each member, and has heard of each that was up before the start | each member is the source of its own tables |
-//! | after [`DEADLINE`] and any sync | the members that are still unheard count as down |
+//! | some time after the first sync: see [`patience`] | the members that are still unheard count as down |
+//!
+//! In each case, the node first lists the members that it remembers and has not heard of. Programs count majorities in a complete list.
 //!
 //! The first two rows work together. If no responder of a sync has vouched for a network, this node needs the table of each member of that network.
 //! If it has no table of a member, the member may have no endpoints, or the table may be missing. Only a sync with that member tells, so this node starts one.
@@ -18,6 +20,7 @@ use std::time::Duration;
 
 use super::Members;
 use super::known_members::is_known_only;
+use crate::node::config::Config;
 use crate::node::context::{Context, RpcPurpose};
 use crate::node::endpoints::store::EndpointStore;
 use crate::node::members::member::Identity;
@@ -32,8 +35,10 @@ use crate::wire::endpoint_delta::Scope;
 use crate::wire::readiness::Readiness;
 use crate::wire::signed_meta::SignedMeta;
 
-/// How long a node waits for members after its start. It equals the default window of an announced restart.
-const DEADLINE: Duration = Duration::from_secs(10);
+/// How long a node waits for members at least. It equals the default window of an announced restart.
+const PATIENCE_MIN: Duration = Duration::from_secs(10);
+/// After a power cut, a member that stays off keeps all others from starting tasks for so long at most.
+const PATIENCE_MAX: Duration = Duration::from_secs(60);
 /// Time between two looks at what is missing, if no sync ends meanwhile.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time before the same member is asked again.
@@ -46,6 +51,8 @@ const AT_ONCE: usize = 4;
 /// What the syncs since the start have shown.
 #[derive(Debug, Default)]
 pub(super) struct Completeness {
+    /// When the first sync has ended. Until then the network may have been away, so that no member could answer.
+    first_sync: Option<Instant>,
     vouched: BTreeSet<Scope>,
     /// What only other new nodes have vouched for.
     presumed: BTreeSet<Scope>,
@@ -55,6 +62,11 @@ pub(super) struct Completeness {
     asks: usize,
     /// This node has listed unheard members as down by itself.
     pub(super) has_given_up: bool,
+}
+
+/// How long a node waits for members. They may need as long for a restart as this node announces for its own restarts.
+fn patience(config: &Config) -> Duration {
+    config.restart_grace.clamp(PATIENCE_MIN, PATIENCE_MAX)
 }
 
 impl Members {
@@ -102,11 +114,8 @@ impl Members {
             || !self.known.is_empty() && self.awaited(parts).all(|id| self.is_heard_of(id));
         let store = parts.endpoints.store();
         let lacking = self.list.iter_active().filter(|member| !self.has_tables_of(store, member)).count();
-        if has_members && lacking == 0 || parts.core.config.has(Mutant::TrustFirstSync) {
-            return self.set_complete(parts.core);
-        }
-        let deadline = self.started + DEADLINE;
-        if now.mono >= deadline {
+        let deadline = *self.completeness.first_sync.get_or_insert(now.mono) + patience(&parts.core.config);
+        if has_members && lacking == 0 || now.mono >= deadline || parts.core.config.has(Mutant::TrustFirstSync) {
             self.list_known_members(parts, now);
             return self.set_complete(parts.core);
         }
@@ -144,7 +153,7 @@ impl Members {
 
     /// Whether this node remembers members, and `peer` is none of them and has started at about the same time as this node.
     fn is_newcomer(&self, peer: NodeId, started: u64) -> bool {
-        let is_young = started.saturating_add(DEADLINE.as_secs()) > self.meta.started_generation;
+        let is_young = started.saturating_add(PATIENCE_MIN.as_secs()) > self.meta.started_generation;
         is_young && !self.known.is_empty() && self.known.iter().all(|member| member.id() != peer)
     }
 
