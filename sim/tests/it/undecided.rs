@@ -123,17 +123,18 @@ fn node_that_one_member_reaches_loses_its_traffic_for_a_moment_only() {
     for (seed, blocked) in (1..).zip(cases) {
         let (mut world, hosts, _) = behind_firewalls(&Config::patient(), 3, blocked, seed);
         world.split(&hosts[..1], &hosts[1..2]);
-        let mut suspect_ms = [0; 3];
+        let (mut suspect_ms, mut longest_ms) = ([0; 3], [0; 3]);
         for _ in 0..6_000 {
             world.run_for(10 * MS);
             assert!(!hosts.iter().any(|host| any_lists(&world, *host, Status::Down)), "blocked: {blocked:?}");
-            for (ms, observer) in suspect_ms.iter_mut().zip(&hosts) {
+            for (at, observer) in hosts.iter().enumerate() {
                 let is_suspect = |subject: &HostId| world.status(*observer, *subject) == Some(Status::Suspect);
-                *ms += if hosts.iter().any(is_suspect) { 10 } else { 0 };
+                suspect_ms[at] = if hosts.iter().any(is_suspect) { suspect_ms[at] + 10 } else { 0 };
+                longest_ms[at] = longest_ms[at].max(suspect_ms[at]);
             }
         }
-        println!("blocked: {blocked:?}: {suspect_ms:?} ms of a minute");
-        assert!(suspect_ms[2] <= 500, "at the node that reaches both; blocked: {blocked:?}: {suspect_ms:?}");
-        assert!(suspect_ms.iter().all(|ms| *ms <= 6_000), "blocked: {blocked:?}: {suspect_ms:?}");
+        // The two nodes that are cut off from each other get the refutation with their next syncs.
+        let is_short = longest_ms.iter().zip([3_000, 3_000, 100]).all(|(ms, most)| *ms <= most);
+        assert!(is_short, "blocked: {blocked:?}: {longest_ms:?} ms");
     }
 }

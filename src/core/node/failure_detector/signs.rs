@@ -77,6 +77,11 @@ impl Detector {
         is_suspect(members, id) && !self.unconfirmed.contains(&id)
     }
 
+    /// Whether this node lists a member as suspect without the reports of probers.
+    pub(in crate::node) fn has_unconfirmed_suspect(&self, members: &MemberList) -> bool {
+        self.unconfirmed.iter().any(|id| is_suspect(members, *id))
+    }
+
     /// The suspects whose failure no prober confirms, and those that should be down by now for whatever reason.
     pub(in crate::node) fn unconfirmed_suspects(&self, core: &Context, members: &MemberList, now: Now) -> Vec<NodeId> {
         let Config { late_answer, unresponsive_timeout, alone_timeout, .. } = core.config;

@@ -387,6 +387,10 @@ impl Members {
         self.apply_verdict(parts, now, verdict);
         if outcome.is_ok() && !is_away {
             self.sync_session_keys(parts, now, target);
+            // The connection may have begun before the suspicion.
+            if let Some(suspect) = self.list.swim(target).filter(|known| known.liveness == Liveness::Suspect) {
+                parts.detector.tell_suspect(parts.core, &self.list, now, suspect.identity);
+            }
         }
     }
 

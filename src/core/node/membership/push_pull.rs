@@ -287,7 +287,10 @@ impl Members {
         if !self.first_sync.takes_sync(parts.core, now, to) {
             return;
         }
-        let members = if parts.core.phase.has_synced() {
+        let members = if parts.detector.has_unconfirmed_suspect(&self.list) {
+            // No list has that digest. Digests leave out suspicions, and without datagrams only a list brings the refutation.
+            Some(Digest::default())
+        } else if parts.core.phase.has_synced() {
             Some(self.digest(parts.core).to_be_bytes())
         } else if !FirstSync::is_under_way(parts.core) && !self.has_whole_list() && self.lists.takes_whole_list(now) {
             None
