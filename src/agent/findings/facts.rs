@@ -17,6 +17,7 @@ use super::autoscaling::{self, Autoscaling};
 use super::members::Troubled;
 use super::neighbours::Neighbours;
 use super::refusals::{Refusals, name};
+use super::unconfirmed::Unconfirmed;
 use super::versions::Versions;
 use super::{broken_links, missing_tables};
 use crate::agent::convert::manager_status;
@@ -102,6 +103,7 @@ pub(in crate::agent) struct MemberFacts {
     /// Members that are down.
     pub down: Vec<(NodeId, String)>,
     pub(super) troubled: Troubled,
+    pub(super) unconfirmed: Unconfirmed,
     /// Names of other managers that are reachable. Managers that have left are not counted.
     pub(super) managers_up: Vec<String>,
     /// Names of other managers that are down.
@@ -188,6 +190,7 @@ struct CoreFacts {
     orphaned_rotations: Vec<(Role, Timestamp)>,
     contact: Option<SocketAddr>,
     false_reporters: Vec<NodeId>,
+    unconfirmed: Vec<NodeId>,
     spec_store_percent: usize,
     failing_checks: Vec<String>,
     missing_tables: Vec<String>,
@@ -216,6 +219,7 @@ impl CoreFacts {
             registers: Registers::of(node),
             contact: node.contacts().first().copied(),
             false_reporters: false_reporters(node),
+            unconfirmed: node.unconfirmed_suspects(now),
             spec_store_percent: node.spec_store_percent(),
             failing_checks: failing_checks(node),
         }
@@ -302,6 +306,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         nodes: counts(&members),
         down,
         troubled: Troubled::among(&others_listed, &outages),
+        unconfirmed: Unconfirmed::among(&others_listed, &facts.unconfirmed),
         refusals,
         is_backup_outdated: trust.is_backup_outdated(),
         restore: Restore::of(trust, &membership.core).await?,

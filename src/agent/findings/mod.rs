@@ -20,6 +20,7 @@ pub(super) mod services;
 #[cfg(test)]
 mod tests;
 mod texts;
+mod unconfirmed;
 mod versions;
 
 use gossipd_client::api::{ClusterState, ClusterStatus, Finding, FindingCode, ManagerCounts, Severity, StatusReport};
@@ -86,6 +87,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::AddressConflict
         | Code::MembersStorage
         | Code::MembersFlapping
+        | Code::MembersSuspect
         | Code::ConfigInvalid
         | Code::ListenFailed => (Severity::Warning, false),
         // Those of `doctor`, as a test says.

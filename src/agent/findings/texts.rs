@@ -142,6 +142,11 @@ impl MemberFacts {
             Code::MembersDown if !self.down.is_empty() => self.report_down(),
             Code::MembersStorage => self.troubled.report_storage(),
             Code::MembersFlapping => self.troubled.report_flapping(),
+            Code::MembersSuspect => {
+                self.unconfirmed.report(self.conflict.is_some_and(|conflict| {
+                    conflict.yields && self.now_ms < conflict.at_ms.saturating_add(CONFLICT_MS)
+                }))
+            }
             Code::ConfigInvalid => report_config(self.config_error.as_ref()?),
             Code::FalseReports if !self.false_reporters.is_empty() => report(
                 format!("healthy nodes are reported as failed again and again by {}", list(&self.false_reporters)),
@@ -287,7 +292,7 @@ impl MemberFacts {
             ),
             FindingCode::UdpBlocked => (
                 Degraded::UdpBlocked,
-                "this node reaches other members over TCP only",
+                "this node reaches other members over TCP only, so it takes no part in confirming failures: a dead node can keep its traffic for 10 s, and then stay suspect, so that its tasks do not move",
                 "check that the firewall of this machine lets in gossip over UDP (7946/udp); in a container, publish that port too, and run 'conntrack -D -p udp --dport 7946' on its host",
             ),
             FindingCode::Slow => (

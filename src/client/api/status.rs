@@ -306,6 +306,8 @@ finding_codes! {
     MembersFlapping = "members-flapping" by "status",
     /// At the last reload, the configuration had a mistake that would stop the next start.
     ConfigInvalid = "config-invalid" by "status",
+    /// Members stay suspect, because too few other members confirm their failure.
+    MembersSuspect = "members-suspect" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until
