@@ -110,6 +110,23 @@ fn download_that_fills_a_queue_of_300_ms_makes_a_node_down_with_lan_only() {
 
 #[test]
 #[ignore = "long"]
+fn most_downloads_leave_a_machine_its_traffic() {
+    for (queue_ms, most) in [(100, 0), (200, 5), (300, 20)] {
+        let is_avoided = |seed: &u64| {
+            let (mut world, hosts) = settled(Config::patient(), 7, *seed);
+            let kilobits_per_s = NonZeroU64::new(20_000).unwrap();
+            world.shape(hosts[1], 0, Link { kilobits_per_s, queue_us: queue_ms * MS, download: true });
+            let is_suspect =
+                |world: &World| hosts.iter().any(|host| world.status(*host, hosts[1]) == Some(Status::Suspect));
+            world.run_until(world.now_us() + 3 * SECOND, is_suspect).is_some()
+        };
+        let count = (1..=50).into_par_iter().filter(is_avoided).count();
+        assert!(count <= most, "{count} of 50 downloads with a queue of {queue_ms} ms");
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn traffic_leaves_dead_machines_as_soon_as_with_lan() {
     let crash = |world: &mut World, victims: &[HostId]| {
         for victim in victims {

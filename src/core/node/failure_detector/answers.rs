@@ -147,6 +147,9 @@ impl Detector {
     ) -> Option<Verdict> {
         let probe = self.probes.get(&target)?;
         let (identity, is_suspected) = (probe.target, probe.standing.is_suspect());
+        if !is_suspected && now.mono - probe.started > core.config.indirect_probe_timeout / 2 {
+            self.history.answered_late(target, now.mono);
+        }
         if probe.machine.icmp_refused {
             self.history.false_refusal(target, now.mono);
         }

@@ -11,6 +11,13 @@ use crate::node::config::Config;
 /// Failed probers that a decision needs, if there are so many other members.
 pub(super) const QUORUM: usize = 2;
 
+/// A target whose last datagram is older may have failed since. A node with a full link pings every 200 ms.
+const HEARD_FOR: Duration = Duration::from_millis(250);
+/// The time for the answer of a target whose last ack was late. Queues of links are rarely longer.
+const QUEUED_FOR: Duration = Duration::from_millis(500);
+/// A target that sends and does not answer may be deaf. It keeps its traffic for so long at most.
+const HEARD_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Result of probing the target over TCP.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Tcp {
@@ -118,6 +125,10 @@ pub(super) struct Facts {
     pub(super) silent: Duration,
     /// Time without a sign of the target by any path, in which this node has watched.
     pub(super) unseen: Duration,
+    /// Time since the last datagram of the target, if one has arrived since the missing answer was due.
+    pub(super) heard: Option<Duration>,
+    /// The last ack of the target, a moment ago, was late.
+    pub(super) has_late_ack: bool,
     pub(super) times: Times,
     /// Rounds in which enough probers have failed, and how many of them lead to no suspicion.
     pub(super) failed_rounds: u32,
@@ -269,13 +280,26 @@ fn verdict(facts: &Facts, round: &Results) -> Step {
 
     let step = if round.awaits_far_prober { WAIT } else { step };
     if !is_suspect {
-        return after(facts.age, times.far_ack, step);
+        return after(facts.age, times.far_ack, after(Duration::ZERO, time_for_sender(facts), step));
     }
     // This node may have lost its own network since these reports, and missed the refutation.
     if facts.silent.saturating_sub(round.since_request) < times.last_round {
         return after(facts.silent, times.last_round, Step::BeginRound);
     }
     after(facts.silent, times.silence, step)
+}
+
+/// How much longer a suspicion waits for a target that still sends. A download fills only the way in, and a crashed machine sends nothing.
+fn time_for_sender(facts: &Facts) -> Duration {
+    if facts.machine.icmp_refused {
+        return Duration::ZERO;
+    }
+    let for_datagram = facts.heard.map_or(Duration::ZERO, |heard| HEARD_FOR.saturating_sub(heard));
+    // After a second, the target knows that its link is full, and sends little more than its late acks.
+    let for_ack = if facts.has_late_ack { QUEUED_FOR.saturating_sub(facts.age) } else { Duration::ZERO };
+    // A suspect needs its last round on time, or it would be down later.
+    let longest = HEARD_WAIT_MAX.min(facts.times.last_round);
+    for_datagram.max(for_ack).min(longest.saturating_sub(facts.age))
 }
 
 #[cfg(test)]

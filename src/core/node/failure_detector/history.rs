@@ -18,6 +18,8 @@ const FALSE_DOWN_ALARMS: u32 = 3;
 const HALF_LIFE: Duration = Duration::from_secs(60);
 /// How long ICMP refusals in a member's name are ignored after a false one.
 const REFUSALS_IGNORED: Duration = Duration::from_secs(1);
+/// How long a late ack says something about the next ack.
+const LATE_ACK_COUNTS: Duration = Duration::from_secs(3);
 
 /// How a member answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +46,8 @@ struct Record {
     test: Option<(u32, Instant)>,
     /// The prober that has reached it last, and when.
     prober: Option<(NodeId, Instant)>,
+    /// When its last ack has come, if that was late.
+    late_ack: Option<Instant>,
     /// When a refusal in its name turned out to be false.
     refused: Option<Instant>,
 }
@@ -130,7 +134,17 @@ impl History {
 
     /// The member has acked a ping of this node in time.
     pub(super) fn answered_in_time(&mut self, id: NodeId) {
-        self.records.entry(id).and_modify(|record| record.is_doubted = false);
+        self.records.entry(id).and_modify(|record| (record.is_doubted, record.late_ack) = (false, None));
+    }
+
+    /// The member has answered a probe so late that the next answer may miss its round.
+    pub(super) fn answered_late(&mut self, id: NodeId, now: Instant) {
+        self.records.entry(id).or_default().late_ack = Some(now);
+    }
+
+    /// Whether the last ack of the member was late, and has come a moment ago.
+    pub(super) fn has_late_ack(&self, id: NodeId, now: Instant) -> bool {
+        self.get(id).late_ack.is_some_and(|at| now < at + LATE_ACK_COUNTS)
     }
 
     /// `prober` has reached the member when this node did not.

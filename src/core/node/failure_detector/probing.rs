@@ -200,6 +200,7 @@ impl Detector {
         // Only a quiet probe needs the search of the whole list.
         let may_be_quiet = spares_link
             || matches!(phase, Phase::Pinging) && (probe.standing.is_suspect() || !times.late_ack.is_zero());
+        let heard = members.get(target).map(|member| member.heard).filter(|at| *at > Instant::ZERO);
         Facts {
             standing: probe.standing,
             phase,
@@ -207,6 +208,8 @@ impl Detector {
             age: now.mono - probe.started,
             silent: now.mono - probe.silent_since,
             unseen: probe.unseen.time,
+            heard: heard.filter(|at| *at + core.config.probe_rtt_min > probe.started).map(|at| now.mono - at),
+            has_late_ack: self.history.has_late_ack(target, now.mono),
             times,
             failed_rounds: probe.failed_rounds,
             extra_rounds,

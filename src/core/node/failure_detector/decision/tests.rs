@@ -28,6 +28,8 @@ const NEW: Facts = Facts {
     age: ms(0),
     silent: ms(0),
     unseen: ms(0),
+    heard: None,
+    has_late_ack: false,
     times: TIMES,
     failed_rounds: 0,
     extra_rounds: 0,
@@ -164,6 +166,25 @@ fn ready_target_without_a_sign_for_ten_seconds_is_suspect_and_not_down() {
     ]);
     let step = |unseen_ms| decide(&unseen(unseen_ms, silent(few, NEW)), &Config::wan());
     assert_eq!([step(19_999), step(20_000)], [AskMore, SuspectUnconfirmed], "twice the time of two nodes");
+}
+
+#[test]
+fn suspicion_waits_for_a_second_at_most_while_datagrams_of_the_target_arrive() {
+    let heard = |heard_ms, age_ms, facts| Facts { heard: Some(ms(heard_ms)), ..at(age_ms, silent(FAILED, facts)) };
+    let queued = Facts { has_late_ack: true, ..NEW };
+    let lan = Facts { times: Times { last_round: ms(0), silence: ms(0), ..TIMES }, ..NEW };
+    check(&[
+        ("it has just sent", heard(50, 92, NEW), Wait(ms(200))),
+        ("it has stopped sending", heard(250, 292, NEW), Suspect),
+        ("it goes on sending", heard(0, 900, NEW), Wait(ms(100))),
+        ("it is deaf", heard(0, 1_000, NEW), Suspect),
+        ("its last ack was late", at(92, silent(FAILED, queued)), Wait(ms(408))),
+        ("this ack is later than a queue makes it", at(500, silent(FAILED, queued)), Suspect),
+        ("its port is closed", with_icmp(heard(50, 92, NEW)), Suspect),
+        ("it refuses", with(Tcp::Refused, Phase::Round(FAILED), heard(50, 92, NEW)), Suspect),
+        ("the wait would delay its down", heard(50, 92, lan), Suspect),
+        ("a suspect gets no more time", heard(0, 3_500, SUSPECT), Down),
+    ]);
 }
 
 #[test]
