@@ -51,8 +51,8 @@ const AT_ONCE: usize = 4;
 /// What the syncs since the start have shown.
 #[derive(Debug, Default)]
 pub(super) struct Completeness {
-    /// When the first sync has ended. Until then the network may have been away, so that no member could answer.
-    first_sync: Option<Instant>,
+    /// When the first sync has brought a member list. Until then the network may have been away, so that no member could answer.
+    pub(super) first_sync: Option<Instant>,
     vouched: BTreeSet<Scope>,
     /// What only other new nodes have vouched for.
     presumed: BTreeSet<Scope>,

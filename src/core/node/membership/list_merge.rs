@@ -396,6 +396,7 @@ impl Members {
     /// This node has all members of the responder.
     fn finish(&mut self, parts: &mut Parts<'_>, now: Now, sync: &Sync) {
         self.sync.synced(parts.core, now, sync.changes);
+        self.completeness.first_sync.get_or_insert(now.mono);
         // foca's announcement makes the peer gossip about this node. A peer that holds this node to be down says so. That must not
         // depend on the peer's state here: two nodes that hold each other to be down would stay apart.
         if let Some(swim) = self.list.swim(sync.responder.peer.id) {
