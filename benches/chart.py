@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Draws docs/beside-serf.svg from the table "Crashes and false alarms" in docs/benchmarks.md.
 
-A cell is a time ("185 ms", "3.69 s") or a count ("0 of 50"). All times share one linear scale, and a count fills its share of a frame.
+A cell is a time ("185 ms", "3.69 s", "none") or a count ("0 of 50"). All times share one linear scale, and a count fills its share of a frame.
+The right half of the chart begins with the first count.
 """
 
 import re
@@ -42,6 +43,8 @@ class Row:
 
 
 def read_bar(system: str, cell: str) -> Bar:
+    if cell == "none":
+        return Bar(system, cell, 0, is_time=True)
     if time := re.fullmatch(r"(\d+(?:\.\d+)?) (ms|s)", cell):
         return Bar(system, cell, float(time[1]) / (1000 if time[2] == "ms" else 1), is_time=True)
     if count := re.fullmatch(r"(\d+) of ([1-9]\d*)", cell):
@@ -64,8 +67,8 @@ def text(x: float, y: float, words: str, attributes: str = "") -> str:
     return f'<text x="{x:.0f}" y="{y:.0f}"{attributes}>{escape(words)}</text>'
 
 
-def panel(left: int, heading: str, rows: list[Row], full: float) -> list[str]:
-    """The elements of one half of the chart. A bar with the value `full` has the whole width."""
+def panel(left: int, heading: str, rows: list[Row], slowest: float) -> list[str]:
+    """The elements of one half of the chart. A bar with the time `slowest` has the whole width."""
     elements = [text(left, 32, heading, ' font-size="16" font-weight="600"')]
     start = left + NAME_WIDTH
     for number, row in enumerate(rows):
@@ -74,7 +77,7 @@ def panel(left: int, heading: str, rows: list[Row], full: float) -> list[str]:
 
         for bar, colour in zip(row.bars, COLOURS, strict=True):
             y += LINE
-            width = BAR_WIDTH * bar.value / full
+            width = BAR_WIDTH * bar.value / (slowest if bar.is_time else 1)
             place = f'x="{start}" y="{y - BAR_HEIGHT + 3}" height="{BAR_HEIGHT}"'
             elements.append(text(left, y, bar.system, ' fill="#4a5665"'))
             if not bar.is_time:
@@ -86,19 +89,19 @@ def panel(left: int, heading: str, rows: list[Row], full: float) -> list[str]:
 
 
 def chart(cluster: str, rows: list[Row]) -> str:
-    times = [row for row in rows if row.bars[0].is_time]
-    counts = [row for row in rows if not row.bars[0].is_time]
-    slowest = max(bar.value for row in times for bar in row.bars)
+    first_count = next(number for number, row in enumerate(rows) if not row.bars[0].is_time)
+    reactions, alarms = rows[:first_count], rows[first_count:]
+    slowest = max(bar.value for row in rows for bar in row.bars if bar.is_time)
     width = MARGIN + 2 * PANEL_WIDTH
-    height = FIRST_ROW + max(len(times), len(counts)) * ROW_HEIGHT - BAR_HEIGHT
+    height = FIRST_ROW + max(len(reactions), len(alarms)) * ROW_HEIGHT - BAR_HEIGHT
 
     size = f'width="{width}" height="{height}"'
     font = 'font-family="system-ui, sans-serif" font-size="14" fill="#1c2430"'
     elements = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" {size} {font}>',
         f'<rect {size} fill="#fff"/>',
-        *panel(MARGIN, f"Time to react, {cluster}", times, slowest),
-        *panel(MARGIN + PANEL_WIDTH, "False alarms", counts, 1),
+        *panel(MARGIN, f"Time to react, {cluster}", reactions, slowest),
+        *panel(MARGIN + PANEL_WIDTH, "False alarms", alarms, slowest),
         "</svg>",
     ]
     return "\n".join(elements) + "\n"

@@ -59,6 +59,8 @@ impl System {
 pub(crate) enum Event {
     Joined(String),
     Suspected(String),
+    /// A node that was suspect or down is ready.
+    Returned(String),
     Failed(String),
     Left(String),
     Changed(String),

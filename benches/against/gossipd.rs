@@ -135,6 +135,7 @@ pub(crate) fn parse_event(line: &str) -> Option<Event> {
             "down" => Some(Event::Failed(text("hostname")?)),
             "left" => Some(Event::Left(text("hostname")?)),
             "ready" if old.is_null() || old["hostname"].is_null() => Some(Event::Joined(text("hostname")?)),
+            "ready" if old["status"] != "ready" => Some(Event::Returned(text("hostname")?)),
             _ => None,
         },
         _ => None,

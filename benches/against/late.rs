@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::SETTLE;
-use crate::cluster::Event;
+use crate::cluster::{Event, Report};
 use crate::figures::Series;
 use crate::lab::{Contender, Lab, Machine, SERVER};
 
@@ -38,6 +38,8 @@ struct Harm {
     false_downs: usize,
     /// Faults in which any node was listed as suspect or down, so that traffic has left its replicas.
     avoided: usize,
+    /// How long a node has avoided a healthy machine, for each node and each false alarm.
+    alarms: Series,
     out_of_dns: Duration,
 }
 
@@ -84,6 +86,7 @@ pub(crate) fn measure(contenders: Vec<Contender>, nodes: usize, rounds: usize, f
             harms.iter().map(|harm| harm.false_downs.to_string()).collect(),
         );
         row("the same: traffic has left a replica", harms.iter().map(|harm| harm.avoided.to_string()).collect());
+        row("the same: length of a false alarm", harms.iter().map(|harm| harm.alarms.times()).collect());
         let seconds = |(harm, contender): (&Harm, &Contender)| {
             contender.dns().map_or("–".to_owned(), |_| format!("{:.1} s", harm.out_of_dns.as_secs_f64()))
         };
@@ -142,15 +145,35 @@ fn series(lab: &Lab, machines: &[Machine], count: u32, fault: impl Fn(&Machine, 
         });
 
         for (harm, contender) in harms.iter_mut().zip(&lab.contenders) {
-            let events: Vec<_> =
-                contender.reports.try_iter().filter(|(at, ..)| *at >= began).map(|(.., event)| event).collect();
-            let has_down = events.iter().any(|event| matches!(event, Event::Failed(_)));
+            let reports: Vec<_> = contender.reports.try_iter().filter(|(at, ..)| *at >= began).collect();
+            let has_down = reports.iter().any(|(.., event)| matches!(event, Event::Failed(_)));
+            let has_suspect = reports.iter().any(|(.., event)| matches!(event, Event::Suspected(_)));
             harm.false_downs += usize::from(has_down);
-            harm.avoided += usize::from(has_down || events.iter().any(|event| matches!(event, Event::Suspected(_))));
+            harm.avoided += usize::from(has_down || has_suspect);
+            add_alarms(&mut harm.alarms, &reports);
         }
         eprintln!("fault {n} of {count}");
     }
     harms
+}
+
+/// Adds the time from each report that takes traffic from a machine to the same node's report of its return. Serf reports a return as a join.
+fn add_alarms(lengths: &mut Series, reports: &[Report]) {
+    let mut open = BTreeMap::new();
+    for (at, observer, event) in reports {
+        match event {
+            Event::Suspected(name) | Event::Failed(name) => {
+                open.entry((observer, name)).or_insert(*at);
+            }
+            Event::Returned(name) | Event::Joined(name) => {
+                if let Some(since) = open.remove(&(observer, name)) {
+                    lengths.put(Some(*at - since));
+                }
+            }
+            _ => {}
+        }
+    }
+    open.values().for_each(|_| lengths.put(None));
 }
 
 fn pause(lab: &Lab, machine: &Machine, length: Duration) {
