@@ -15,7 +15,7 @@ if [ -z "${INSIDE:-}" ]; then
     "$BASH" "$0" "$(realpath "$1")" "$(realpath "$2")" "$disk"
   exit
 fi
-PATH=$1:$PATH out=$2 disk=$3 run=/run
+PATH=$1:$PATH out=$2 disk=$3 run=/run records=$(dirname "$(realpath "$0")")
 ip link set lo up
 mount -t tmpfs none $run
 rm -rf "${out:?}"/{state,agent,group,*.ndjson,*.json,*.txt}
@@ -199,7 +199,7 @@ swarm() { docker -H unix://$run/docker/api "$@"; }
 await "swarm node ls && ctl 1 endpoint ls --network ingress | grep worker"
 swarm network create --driver overlay front
 echo hello | swarm config create --label kind=text greeting -
-# Data that git compresses well. The list of configs below has it in full, so it asks for another one.
+# Data that `uniq -c` stores in one line. The list of configs below has it in full, so it asks for another one.
 head -c 900000 < <(yes 'a line of a large config') | swarm config create large -
 printf secret | swarm secret create --label kind=password password -
 swarm service create --quiet --name web --replicas 2 --publish 8080:80 --config greeting --network front --env A=1 --label tier=front \
@@ -345,6 +345,10 @@ await "grep shutdown $run/2/watch"
 wait "${pid[2]}"
 for node in 1 2; do store $node state/$node; done
 cp -r $run/state agent
+# All versions share one record of the large config. A version that stores it in another way stops here.
+large=agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a
+uniq -c $large | cmp - "$records/large-config.uniq"
+rm $large
 # One line of each kind.
 cat $run/*/watch $run/slow $run/snapshot >$run/lines
 jq -c '[.type, .topic, .cause, .reason, .old == null, ((.new // .value // {}) | .status, .state, .field,

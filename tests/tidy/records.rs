@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use testkit::released::recorded::{LARGE_CONFIG, large_config};
+
 use super::{code_without_tests, name, read, root, rust_files, without_comments};
 
 /// Each file below `tests/released` with its hash. `golden.txt` has one part for each release.
@@ -515,10 +517,15 @@ fn records_of_released_versions_never_change() {
         records.push(format!("{version}/golden.txt {:016x}", hash_of(part.as_bytes())));
         rest = later;
     }
+    let of_large_config = hash_of(large_config().as_bytes());
     for version in fs::read_dir(root().join("tests/released")).unwrap() {
         let path = version.unwrap().path();
+        let version = path.file_name().unwrap().display();
         if path.is_dir() {
-            add_files(&path, &format!("{}/", path.file_name().unwrap().display()), &mut records);
+            add_files(&path, &format!("{version}/"), &mut records);
+        }
+        if path.join("agent").is_dir() {
+            records.push(format!("{version}/agent/{LARGE_CONFIG} {of_large_config:016x}"));
         }
     }
     records.sort_unstable();

@@ -16,7 +16,7 @@ use gossipd_core::reserved::TASK_LABEL;
 use serde_json::{Value, json};
 use testkit::fake::FakeDaemon;
 use testkit::released::fake;
-use testkit::released::recorded::{copy_folder, is_before, lines, lost, versions};
+use testkit::released::recorded::{copy_agent_state, is_before, lines, lost, versions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -164,7 +164,7 @@ async fn config_that_a_released_version_has_mounted_stays_a_mount_and_its_file_e
         assert!(!site.spec.copies_configs());
 
         let copy = tempfile::tempdir().unwrap();
-        copy_folder(&version.join("agent"), copy.path());
+        copy_agent_state(version, copy.path());
         let task = &tables.tasks().of_service(&site.id).next().unwrap().name;
         let file = copy.path().join("task-files").join(task).join("0");
         assert_eq!(fs::read_to_string(&file).unwrap(), "hello\n");
@@ -191,7 +191,9 @@ async fn blobs_of_released_versions_are_read() {
     for version in versions().iter().filter(|version| !version.ends_with("0.1.0")) {
         let daemon = fake::daemon(version);
         let (_, tables) = tables(&daemon).await;
-        let (tables, blobs) = (tables.snapshot(), Blobs::new(&version.join("agent")));
+        let copy = tempfile::tempdir().unwrap();
+        copy_agent_state(version, copy.path());
+        let (tables, blobs) = (tables.snapshot(), Blobs::new(copy.path()));
         let text = |document: &std::sync::Arc<Document<FileSpec>>| {
             let reference = Reference::parse(document.content["Data"].as_str().unwrap())?;
             let text = blobs.read(&reference.hash).unwrap().unwrap_or_else(|| panic!("{} is lost", document.name));

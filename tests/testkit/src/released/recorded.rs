@@ -35,6 +35,22 @@ pub fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
+/// Where the agent of each version has stored the config of 900 KB, below its state directory. The records lack that file.
+pub const LARGE_CONFIG: &str = "configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a";
+
+/// The text of [`LARGE_CONFIG`]. It repeats one line, so it is stored once, as `uniq -c` prints it.
+pub fn large_config() -> String {
+    let stored = include_str!("../../../released/large-config.uniq");
+    let (count, line) = stored.trim_start().split_once(' ').unwrap();
+    line.repeat(count.parse().unwrap())
+}
+
+/// Copies the whole state directory of a version's services agent.
+pub fn copy_agent_state(version: &Path, to: &Path) {
+    copy_folder(&version.join("agent"), to);
+    fs::write(to.join(LARGE_CONFIG), large_config()).unwrap();
+}
+
 /// The text of a file.
 pub fn read(version: &Path, file: &str) -> String {
     let path = version.join(file);
