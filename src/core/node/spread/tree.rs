@@ -59,7 +59,47 @@ pub(in crate::node) fn branches(
     firsts.filter_map(|(first, rest)| Some((members.identity(first)?, rest))).collect()
 }
 
-/// See [`branches`].
+/// The members that a node covers, in their order on the ring. It copies no ids, as a ring of thousands is split for each change.
+struct Covered<'a> {
+    /// The members between the node and the end of the sorted list.
+    behind: &'a [NodeId],
+    /// The members from the start of the list on, if the range goes past its end.
+    wrapped: &'a [NodeId],
+    /// The position of the owner in these two. It has the change already, and is skipped.
+    owner_at: Option<usize>,
+}
+
+impl<'a> Covered<'a> {
+    fn new(ring: &'a [NodeId], [me, owner]: [NodeId; 2], range: RingRange) -> Self {
+        // The range begins behind this node, so the members within it come first on both sides.
+        let in_range = |ids: &'a [NodeId]| ids.split_at(ids.partition_point(|id| range.distance(me, *id).is_some())).0;
+        let first_behind = ring.partition_point(|id| RingRange::up_to(*id) <= RingRange::up_to(me));
+        let (before, behind) = ring.split_at(first_behind);
+        let behind = in_range(behind);
+        let wrapped = in_range(before);
+
+        let owner_at = match behind.binary_search(&owner) {
+            Ok(at) => Some(at),
+            Err(_) => wrapped.binary_search(&owner).ok().map(|at| behind.len() + at),
+        };
+        Self { behind, wrapped, owner_at }
+    }
+
+    fn len(&self) -> usize {
+        self.behind.len() + self.wrapped.len() - usize::from(self.owner_at.is_some())
+    }
+
+    fn get(&self, index: usize) -> Option<NodeId> {
+        let is_past_owner = self.owner_at.is_some_and(|owner_at| owner_at <= index);
+        let at = index + usize::from(is_past_owner);
+        self.behind.get(at).or_else(|| self.wrapped.get(at - self.behind.len())).copied()
+    }
+}
+
+/// See [`branches`]. `relays`: whether a member can be trusted to pass the change on.
+///
+/// With the members `a` to `f` and two parts, `a` covers the ring up to `d`, and `d` the rest of the range. If `a` does not relay, it gets the
+/// change for itself, and `b` covers the ring up to `d`.
 fn split(
     ring: &[NodeId],
     [me, owner]: [NodeId; 2],
@@ -67,27 +107,23 @@ fn split(
     parts: usize,
     relays: impl Fn(NodeId) -> bool,
 ) -> Vec<(NodeId, Option<RingRange>)> {
-    let (before, behind) = ring.split_at(ring.partition_point(|id| RingRange::up_to(*id) <= RingRange::up_to(me)));
-    let [behind, before] =
-        [behind, before].map(|ids| ids.split_at(ids.partition_point(|id| range.distance(me, *id).is_some())).0);
-    let of_owner = behind.binary_search(&owner).or_else(|_| before.binary_search(&owner).map(|at| behind.len() + at));
-    let count = behind.len() + before.len() - usize::from(of_owner.is_ok());
-    let nth = |n: usize| {
-        let at = n + usize::from(of_owner.is_ok_and(|of_owner| of_owner <= n));
-        behind.get(at).or_else(|| before.get(at - behind.len())).copied()
-    };
-    let size = count.div_ceil(parts).max(1);
+    let covered = Covered::new(ring, [me, owner], range);
+    let part_size = covered.len().div_ceil(parts).max(1);
 
     let mut receivers = Vec::new();
-    for first in (0..count).step_by(size) {
-        let end = count.min(first + size);
-        let until = nth(first + size).map_or(range, RingRange::up_to);
-        for (n, id) in (first..end).filter_map(|n| Some((n, nth(n)?))) {
-            let covers_rest = n + 1 < end && relays(id);
-            receivers.push((id, covers_rest.then_some(until)));
-            if covers_rest {
+    for start in (0..covered.len()).step_by(part_size) {
+        let end = covered.len().min(start + part_size);
+        // A part reaches up to the next part, so that it includes the members that only its receiver knows.
+        let rest = covered.get(end).map_or(range, RingRange::up_to);
+
+        for index in start..end {
+            let Some(id) = covered.get(index) else { break };
+            let is_last = index + 1 == end;
+            if !is_last && relays(id) {
+                receivers.push((id, Some(rest)));
                 break;
             }
+            receivers.push((id, None));
         }
     }
     receivers
