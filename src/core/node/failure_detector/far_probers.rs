@@ -43,17 +43,24 @@ const FAR_PROBERS_MAX: usize = 20;
 
 /// Whether two members may be in one region, by their round trips. Those that were not measured form a group of their own.
 fn is_alike(one: Option<Duration>, other: Option<Duration>) -> bool {
-    one.zip(other).map_or(one == other, |(left, right)| left.abs_diff(right) <= left.max(right) / 5)
+    match (one, other) {
+        (Some(one), Some(other)) => one.abs_diff(other) <= one.max(other) / 5,
+        (None, None) => true,
+        (Some(_), None) | (None, Some(_)) => false,
+    }
 }
 
 /// Those of the candidates, in their order, at whose distance there are too few probers. `present`: the distances of the probers.
 fn missing(candidates: &[(NodeId, Option<Duration>)], mut present: Vec<Option<Duration>>) -> Vec<NodeId> {
-    let is_missing = |(_, rtt): &&(NodeId, Option<Duration>)| {
-        let is_missing = present.iter().filter(|other| is_alike(*rtt, **other)).count() < PER_DISTANCE;
-        present.extend(is_missing.then_some(*rtt));
-        is_missing
-    };
-    candidates.iter().filter(is_missing).map(|(id, _)| *id).collect()
+    let mut chosen = Vec::new();
+    for &(id, rtt) in candidates {
+        let at_this_distance = present.iter().filter(|other| is_alike(rtt, **other)).count();
+        if at_this_distance < PER_DISTANCE {
+            present.push(rtt);
+            chosen.push(id);
+        }
+    }
+    chosen
 }
 
 /// All active members. Of a large cluster, some whose distance is known, and some random members.
@@ -61,8 +68,11 @@ fn candidates(core: &mut Context, members: &MemberList) -> Vec<NodeId> {
     if members.active_count() <= CANDIDATES_MAX {
         return members.iter_active().map(|member| member.swim.identity.id).collect();
     }
-    let random = members.choose(&mut core.rng, FAR_PROBERS_MAX).into_iter().map(|identity| identity.id);
-    members.with_distance().take(CANDIDATES_MAX).chain(random).collect::<BTreeSet<_>>().into_iter().collect()
+
+    let mut sample: BTreeSet<_> = members.with_distance().take(CANDIDATES_MAX).collect();
+    // A random member may be in a region that this node has not measured yet.
+    sample.extend(members.choose(&mut core.rng, FAR_PROBERS_MAX).into_iter().map(|identity| identity.id));
+    sample.into_iter().collect()
 }
 
 /// Whether a prober may still reach the target. A prober whose connection was accepted has a path, and has only lost its pings. A prober
@@ -72,87 +82,136 @@ const fn is_open(prober: &Prober) -> bool {
 }
 
 impl Detector {
-    /// Whether a broken link may hide the target. A machine that refuses probes is behind no broken link.
+    // ---- whether they are asked ----------------------------------------------------------------------------------
+
+    /// Whether a broken link may hide the target.
     pub(super) fn needs_far_probers(&self, core: &Context, members: &MemberList, probe: &Probe) -> bool {
-        let (target, machine) = (probe.target.id, probe.machine);
+        let target = probe.target.id;
+        if !members.has_far() || core.config.has(Mutant::NoDetours) {
+            return false;
+        }
+        // A machine that refuses probes is behind no broken link.
+        if probe.machine.icmp_refused || probe.machine.last_tcp == Tcp::Refused {
+            return false;
+        }
+
+        // The column "they are asked" of the module's table.
         let is_doubted = match probe.standing {
             Standing::Restarting => false,
             Standing::Ready => members.is_remote(target) || self.history.answers(members, target) != Answers::InTime,
             Standing::Suspect(_) => true,
         };
-        members.has_far()
-            && is_doubted
-            && !machine.icmp_refused
-            && machine.last_tcp != Tcp::Refused
-            && (machine.last_tcp == Tcp::Timeout || members.measured_rtt(target).is_some() && !members.has_slowed())
-            && !core.config.has(Mutant::NoDetours)
+        if !is_doubted {
+            return false;
+        }
+
+        // Members may only seem far because this node is overloaded. Then further packets need a better reason than a late ack.
+        let trusts_distances = members.measured_rtt(target).is_some() && !members.has_slowed();
+        trusts_distances || probe.machine.last_tcp == Tcp::Timeout
     }
 
     /// If a broken link may hide a target in another region, checks the direct paths to all far members.
     pub(super) fn check_links(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
-        let is_hidden = |probe| self.needs_far_probers(core, members, probe);
-        if members.is_remote(target) && self.probes.get(&target).is_some_and(is_hidden) {
+        let Some(probe) = self.probes.get(&target) else { return };
+        if members.is_remote(target) && self.needs_far_probers(core, members, probe) {
             self.paths.check_all(core, members, now, target);
         }
     }
 
-    /// Sends the request again to the far probers that may still reach the target.
-    pub(super) fn ask_far_probers(&self, core: &mut Context, members: &MemberList, now: Now, probe: &Probe) {
-        let is_in_round = |id| probe.round().is_some_and(|round| round.request.has(id));
-        let open = probe.far_probers.probers.iter().filter(|prober| is_open(prober));
-        for prober in open.filter(|prober| !is_in_round(prober.id) && !self.paths.is_silent(now, prober.id)) {
-            probe.far_probers.send(core, members, probe.target, prober.id, core.config.indirect_probe_timeout);
-        }
-    }
+    // ---- who is asked --------------------------------------------------------------------------------------------
 
     /// Adds the far probers that are missing in a round, and asks them.
     pub(super) fn add_far_probers(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
-        let is_needed = |probe: &&Probe| probe.round().is_some() && self.needs_far_probers(core, members, probe);
-        let Some(probe) = self.probes.get(&target).filter(is_needed) else { return };
-        // A prober has one probe of a target for this node.
-        let in_round: Vec<_> = probe.probers().iter().map(|prober| prober.id).collect();
-        let Some(Probe { far_probers, target, .. }) = self.probes.get_mut(&target) else { return };
-        far_probers.probers.retain(|prober| !in_round.contains(&prober.id));
-
-        let is_usable = |id: &NodeId| is_active(members, *id) && !self.paths.is_overdue(*id);
-        let is_new = |id: &NodeId| *id != target.id && !in_round.contains(id) && !far_probers.has(*id);
-        let far = candidates(core, members)
-            .into_iter()
-            .filter(|id| !members.trip(*id).is_zero())
-            .filter(is_new)
-            .filter(is_usable);
-        let mut candidates: Vec<_> = far.map(|id| (id, members.measured_rtt(id))).collect();
-        candidates.shuffle(&mut core.rng);
-        let present = far_probers.probers.iter().map(|prober| prober.id).filter(is_usable);
-        let mut added = missing(&candidates, present.map(|id| members.measured_rtt(id)).collect());
-        added.truncate(FAR_PROBERS_MAX.saturating_sub(far_probers.probers.len()));
-
-        if far_probers.nonce == 0 && !added.is_empty() {
-            *far_probers = Request::new(core);
+        let Some(probe) = self.probes.get(&target) else { return };
+        if probe.round().is_none() || !self.needs_far_probers(core, members, probe) {
+            return;
         }
-        for id in added {
+
+        self.drop_far_probers_of_round(target);
+        let chosen = self.choose_far_probers(core, members, target);
+        let Some(probe) = self.probes.get_mut(&target) else { return };
+        // One request serves all rounds, so it is made for the first far prober.
+        if probe.far_probers.nonce == 0 && !chosen.is_empty() {
+            probe.far_probers = Request::new(core);
+        }
+
+        for id in chosen {
+            // A prober behind the same broken link is thus found silent, and replaced.
             self.paths.check(core, now, id);
-            far_probers.send(core, members, *target, id, core.config.indirect_probe_timeout);
-            far_probers.probers.push(Prober::new(id, now));
+            probe.far_probers.send(core, members, probe.target, id, core.config.indirect_probe_timeout);
+            probe.far_probers.probers.push(Prober::new(id, now));
         }
     }
 
+    /// A prober has one probe of a target for this node. So a member that the round has chosen is no far prober any more.
+    fn drop_far_probers_of_round(&mut self, target: NodeId) {
+        let Some(probe) = self.probes.get_mut(&target) else { return };
+        let in_round: Vec<_> = probe.probers().iter().map(|prober| prober.id).collect();
+        probe.far_probers.probers.retain(|prober| !in_round.contains(&prober.id));
+    }
+
+    /// Random far members that were not asked yet, from the distances that have too few probers.
+    fn choose_far_probers(&self, core: &mut Context, members: &MemberList, target: NodeId) -> Vec<NodeId> {
+        let Some(probe) = self.probes.get(&target) else { return Vec::new() };
+        let is_usable = |id| is_active(members, id) && !self.paths.is_overdue(id);
+        let is_asked = |id| probe.is_in_round(id) || probe.far_probers.has(id);
+
+        let mut far = Vec::new();
+        for id in candidates(core, members) {
+            if members.is_far(id) && id != target && !is_asked(id) && is_usable(id) {
+                far.push((id, members.measured_rtt(id)));
+            }
+        }
+        far.shuffle(&mut core.rng);
+
+        // A prober that has fallen silent leaves its distance to another member, but still counts for the limit.
+        let asked = &probe.far_probers.probers;
+        let usable = asked.iter().filter(|prober| is_usable(prober.id));
+        let mut chosen = missing(&far, usable.map(|prober| members.measured_rtt(prober.id)).collect());
+        chosen.truncate(FAR_PROBERS_MAX.saturating_sub(asked.len()));
+        chosen
+    }
+
+    /// Sends the request again to the far probers that may still reach the target.
+    pub(super) fn ask_far_probers(&self, core: &mut Context, members: &MemberList, now: Now, probe: &Probe) {
+        for prober in &probe.far_probers.probers {
+            // The probers of the round get the request of the round.
+            if is_open(prober) && !probe.is_in_round(prober.id) && !self.paths.is_silent(now, prober.id) {
+                probe.far_probers.send(core, members, probe.target, prober.id, core.config.indirect_probe_timeout);
+            }
+        }
+    }
+
+    // ---- whether a verdict waits for them ------------------------------------------------------------------------
+
     /// Whether a far member that this node reaches may still prove that the target lives, and the next verdict waits for that.
     pub(super) fn awaits_far_prober(&self, core: &Context, members: &MemberList, now: Now, probe: &Probe) -> bool {
+        if !self.verdict_waits(members, now, probe) || !self.needs_far_probers(core, members, probe) {
+            return false;
+        }
+
+        // The round may have chosen far members, too.
+        let mut probers = probe.probers().iter().chain(&probe.far_probers.probers);
+        probers.any(|prober| members.is_far(prober.id) && self.may_report(core, members, now, probe, prober))
+    }
+
+    /// The last two columns of the module's table.
+    fn verdict_waits(&self, members: &MemberList, now: Now, probe: &Probe) -> bool {
         let target = probe.target.id;
-        let is_awaited = self.history.answers(members, target) != Answers::InTime
-            || members.is_unreached(target)
-            || probe.standing.is_suspect()
-                && (members.is_remote(target) || self.history.false_alarms(target, now.mono) > 0);
-        let may_reach = |prober: &Prober| {
-            let trip = members.trip(prober.id);
-            let until = prober.asked + timeouts::far_report(&core.config, members.trip(target), trip);
-            let is_reached = is_active(members, prober.id) && !self.paths.is_silent(now, prober.id);
-            !trip.is_zero() && is_reached && is_open(prober) && now.mono < until
-        };
-        is_awaited
-            && self.needs_far_probers(core, members, probe)
-            && probe.probers().iter().chain(&probe.far_probers.probers).any(may_reach)
+        // The direct path has misled this node before.
+        if self.history.answers(members, target) != Answers::InTime || members.is_unreached(target) {
+            return true;
+        }
+
+        // Otherwise only a `down` waits, as the target can refute a suspicion.
+        probe.standing.is_suspect() && (members.is_remote(target) || self.history.false_alarms(target, now.mono) > 0)
+    }
+
+    /// Whether a prober may still bring an answer of the target. The wait is limited, so that a silent liar prevents no `down`.
+    fn may_report(&self, core: &Context, members: &MemberList, now: Now, probe: &Probe, prober: &Prober) -> bool {
+        let is_reached = is_active(members, prober.id) && !self.paths.is_silent(now, prober.id);
+        let wait = timeouts::far_report(&core.config, members.trip(probe.target.id), members.trip(prober.id));
+        is_reached && is_open(prober) && now.mono < prober.asked + wait
     }
 }
 

@@ -113,6 +113,10 @@ impl Probe {
         self.round().map_or(&[], |round| &round.request.probers)
     }
 
+    pub(super) fn is_in_round(&self, id: NodeId) -> bool {
+        self.round().is_some_and(|round| round.request.has(id))
+    }
+
     pub(super) fn has_asked(&self, nonce: u32) -> bool {
         nonce == self.far_probers.nonce || self.round().is_some_and(|round| round.request.nonce == nonce)
     }

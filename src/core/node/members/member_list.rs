@@ -621,9 +621,14 @@ impl MemberList {
         self.distances.ids()
     }
 
+    /// Whether the answers of a member need more time than those of a near member.
+    pub(in crate::node) fn is_far(&self, id: NodeId) -> bool {
+        !self.trip(id).is_zero()
+    }
+
     /// Whether a member is far, and never was near: it may be in another region.
     pub(in crate::node) fn is_remote(&self, id: NodeId) -> bool {
-        !self.trip(id).is_zero() && !self.distances.was_near(id)
+        self.is_far(id) && !self.distances.was_near(id)
     }
 
     /// See [`Distances::has_slowed`].
