@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "Service {{ $labels.service }} has no usable endpoint"
           description: "'gossipctl endpoint ls --service {{ $labels.service }}' gives the reason."
+      - alert: GossipdServiceGone
+        # It lasts a day, or until the service has an endpoint again. An endpoint that was disabled before its end gives none.
+        expr: max without (instance, node) (gossipd_service_gone) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The last endpoint of service {{ $labels.service }} has ended"
+          description: "'gossipctl status' names its node."
       - alert: GossipdFalseSuspicions
         expr: rate(gossipd_refutations_total[10m]) > 0.02
         for: 10m

@@ -63,6 +63,7 @@ const ADDRESS_CONFLICTS: &str = "gossipd_address_conflicts";
 const USABLE_ENDPOINTS: &str = "gossipd_usable_endpoints";
 const FAILED_ENDPOINTS: &str = "gossipd_failed_endpoints";
 const OMITTED_SERVICES: &str = "gossipd_omitted_services";
+const SERVICE_GONE: &str = "gossipd_service_gone";
 const DNS_QUERIES: &str = "gossipd_dns_queries_total";
 const PROBE_SECONDS: &str = "gossipd_probe_round_trip_seconds";
 const STEP_SECONDS: &str = "gossipd_protocol_step_seconds";
@@ -70,7 +71,7 @@ const SYNC_SECONDS: &str = "gossipd_disk_sync_seconds";
 const LOG_LINES_DROPPED: &str = "gossipd_log_lines_dropped_total";
 
 /// Their labels come and go, and a series stays as long as its recorder. So each scrape has a recorder for them.
-const OF_SCRAPE: [&str; 4] = [CLUSTER_INFO, USABLE_ENDPOINTS, FAILED_ENDPOINTS, OMITTED_SERVICES];
+const OF_SCRAPE: [&str; 5] = [CLUSTER_INFO, USABLE_ENDPOINTS, FAILED_ENDPOINTS, OMITTED_SERVICES, SERVICE_GONE];
 /// Services with series, at most. Each node exports them, so Prometheus stores them once for each node.
 pub(super) const SERVICES_MAX: usize = 1_000;
 
@@ -174,6 +175,7 @@ pub const ALL: &[Metric] = &[
     row(USABLE_ENDPOINTS, Kind::Gauge, &["service"], "usable endpoints, for 1,000 services at most"),
     row(FAILED_ENDPOINTS, Kind::Gauge, &["service"], "endpoints whose check fails or whose node is down, if any"),
     row(OMITTED_SERVICES, Kind::Gauge, &[], "services beyond that limit; those with failed endpoints come first"),
+    row(SERVICE_GONE, Kind::Gauge, &["service"], "1 while a registered service is listed as `gone`"),
 ];
 
 /// The endpoints of a service.
@@ -190,6 +192,8 @@ pub(super) struct ServiceSeries {
     pub services: Vec<ServiceEndpoints>,
     /// The number of services beyond [`SERVICES_MAX`].
     pub omitted: usize,
+    /// The names of the services that are gone.
+    pub gone: Vec<String>,
 }
 
 /// All metrics in Prometheus' text format. `cluster` is that of this node, if it has one.
@@ -201,6 +205,9 @@ pub(super) fn render(recorder: &Recorder, cluster: Option<ClusterId>, series: Se
             gauge!(CLUSTER_INFO, "cluster_id" => id.to_string()).set(1.0);
         }
         gauge!(OMITTED_SERVICES).set(series.omitted as f64);
+        for service in series.gone {
+            gauge!(SERVICE_GONE, "service" => service).set(1.0);
+        }
         for ServiceEndpoints { service, usable, failed } in series.services {
             if failed > 0 {
                 gauge!(FAILED_ENDPOINTS, "service" => service.clone()).set(failed as f64);

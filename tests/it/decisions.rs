@@ -120,7 +120,7 @@ impl Worker<'_> {
         match self.decision {
             Decision::Nothing => {}
             Decision::Disable => self.ctl(&format!("endpoint disable {}", WAYS.join(" "))),
-            Decision::Drain => drop(self.manager.ctl(&["node", "drain", &id]).ok()),
+            Decision::Drain => assert_eq!(self.manager.ctl(&["node", "drain", &id]).code, 0),
             Decision::Remove => {
                 self.manager.ctl(&["node", "rm", "--force", &id]);
                 wait_not_listed(self.manager, &id);

@@ -1,9 +1,10 @@
 //! Services whose checks fail, as any node tells of them: `status`, `endpoint ls`, `endpoint inspect` and the metrics.
+//! `lost_services` has the other ways in which a service leaves DNS.
 
 use gossipd::api::{ServiceRow, ServicesStatus};
 use serde_json::{Value, json};
 
-use crate::harness::{Node, start_cluster, wait_for, wait_for_output};
+use crate::harness::{Node, drain_last_endpoint, start_cluster, wait_for, wait_for_output};
 use crate::web::WebServer;
 
 fn status(node: &Node) -> ServicesStatus {
@@ -95,7 +96,7 @@ fn service_that_is_disabled_or_drained_has_no_row_and_no_failed_endpoint() {
 
     nodes[1].ctl(disable).ok();
     wait_for_metrics(&nodes[0], 0, Some(1));
-    nodes[0].ctl(&["node", "drain", "c"]).ok();
+    drain_last_endpoint(&nodes[0], &["node", "drain", "c"], "web");
     wait_for_metrics(&nodes[0], 0, None);
     assert_eq!(status(&nodes[0]), ServicesStatus::default());
 
@@ -106,12 +107,13 @@ fn service_that_is_disabled_or_drained_has_no_row_and_no_failed_endpoint() {
 }
 
 #[test]
-fn endpoints_of_a_node_that_is_down_have_failed_and_a_removed_service_has_no_series() {
+fn endpoints_of_a_node_that_is_down_have_failed_and_a_retired_service_has_no_series() {
     let (mut nodes, _servers) = cluster_with_web();
     nodes[1].kill();
     wait_for_metrics(&nodes[0], 1, Some(1));
     nodes[0].ctl(&["node", "rm", "--force", "b"]).ok();
     wait_for_metrics(&nodes[0], 1, None);
+    nodes[2].ctl(&["endpoint", "disable", "--wait", "web"]).ok();
     nodes[2].ctl(&["endpoint", "rm", "--wait", "web"]).ok();
     assert!(!nodes[0].get("/metrics").body.contains("service=\"web\""));
 }

@@ -167,3 +167,14 @@ pub(crate) fn wait_for_output(node: &Node, args: &[&str], text: &str) -> String 
 pub(crate) fn squeezed(table: &str) -> String {
     table.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ") + "\n").collect()
 }
+
+/// Runs a command that drains the last endpoint of a service, and succeeds with the warning about that service.
+#[track_caller]
+pub(crate) fn drain_last_endpoint(node: &Node, args: &[&str], service: &str) {
+    let output = node.ctl(args);
+    let warning = format!("Warning: these services have no usable endpoint during the drain: {service}; ");
+    assert!(
+        output.code == 0 && output.stderr.starts_with(&warning) && output.stderr.lines().count() == 1,
+        "{output:?}"
+    );
+}

@@ -9,7 +9,9 @@ use gossipd::record::Status;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Node, squeezed, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status};
+use crate::harness::{
+    Node, drain_last_endpoint, squeezed, start_cluster_on_fixed_ports, wait_for, wait_for_output, wait_for_status,
+};
 use crate::sandbox::{Sandbox, can_use_namespaces};
 
 #[track_caller]
@@ -99,7 +101,7 @@ fn drain_after_a_burst_of_changes_is_in_the_next_answer() {
         let body = json!({ "set": Vec::from_iter((0..500).map(one)) });
         assert_eq!(node.post("/v1/networks/host/endpoints", &body.to_string()).status, 200);
     }
-    node.ctl(&["node", "update", "--availability", "drain", "a"]).ok();
+    drain_last_endpoint(&node, &["node", "update", "--availability", "drain", "a"], "web");
     // A request waits two seconds for the writer, which a busy machine may need for the burst.
     assert!((0..3).any(|_| node.get("/v1/history?limit=5").body.contains("drain")));
 }
@@ -166,7 +168,7 @@ fn node_is_named_as_in_other_commands_even_after_its_removal() {
     history(manager, "history begins");
     nodes[1].ctl(&["endpoint", "add", "web", "--port", "80", "--wait"]).ok();
     for name in ["one", "two"] {
-        manager.ctl(&["node", "drain", name]).ok();
+        assert_eq!(manager.ctl(&["node", "drain", name]).code, 0);
     }
     let assert_rows = |node: &str, rows: &[&str], other: &str| {
         let output = manager.ctl(&["history", "--node", node]);

@@ -45,6 +45,7 @@ mod history;
 mod hostile;
 mod install;
 mod later_version;
+mod lost_services;
 mod lying_member;
 mod maintenance;
 mod monitoring;

@@ -7,7 +7,9 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use crate::harness::{GOSSIPCTL, Node, Output, Running, command, form_cluster, free_port, start_cluster, wait_for};
+use crate::harness::{
+    GOSSIPCTL, Node, Output, Running, command, drain_last_endpoint, form_cluster, free_port, start_cluster, wait_for,
+};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
 
@@ -226,10 +228,10 @@ fn drain_waits_for_each_proxy(nodes: &[Node]) {
         assert!(nodes.iter().all(is_used));
 
         fs::remove_file(slow.dir().join("allowed")).unwrap();
-        nodes[0].ctl(&["node", "drain", "--wait", drained]).ok();
+        drain_last_endpoint(&nodes[0], &["node", "drain", "--wait", drained], "web");
         fails("--wait-applied=1s", ["have not applied it", &slow.id()]);
         allow(slow);
-        nodes[0].ctl(&["node", "drain", "--wait-applied", drained]).ok();
+        drain_last_endpoint(&nodes[0], &["node", "drain", "--wait-applied", drained], "web");
         assert!(!nodes.iter().any(is_used));
     }
     fails("--wait-empty=0s", ["still enabled there: web", "--wait-applied"]);

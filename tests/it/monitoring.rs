@@ -62,7 +62,11 @@ down      shop   0 of 2 tasks for 2 min: the node is down
         if text.ends_with(" see the finding members-down\n") { Ok(()) } else { Err(text) }
     });
     let report: Value = serde_json::from_str(&node.ctl(&["status", "--format", "json"]).stdout).unwrap();
-    assert_eq!(report["services"], serde_json::from_str::<Value>(contract::line("answer services")).unwrap());
+    let mut expected: Value = serde_json::from_str(contract::line("answer services")).unwrap();
+    for field in ["gone", "registered"] {
+        expected[field] = Value::Array(Vec::new());
+    }
+    assert_eq!(report["services"], expected);
 }
 
 #[test]

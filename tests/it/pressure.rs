@@ -14,8 +14,8 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use crate::harness::{
-    Node, Output, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_probes, wait_for_status,
-    wait_for_token, with_fixed_port,
+    Node, Output, drain_last_endpoint, form_cluster, wait_all_ready, wait_contacts_stored, wait_for, wait_for_probes,
+    wait_for_status, wait_for_token, with_fixed_port,
 };
 use crate::returns::{finding, wait_ended};
 use crate::watch::Stream;
@@ -89,7 +89,7 @@ fn suspicion_takes_away_an_endpoint_with_a_usable_sibling_and_leaves_the_last_on
     };
     expect([&["web"], &["db", "web"], &["db", "web"]], true);
 
-    observer.ctl(&["node", "drain", "c"]).ok();
+    drain_last_endpoint(observer, &["node", "drain", "c"], "db");
     expect([&["web"], &["web"], &["web"]], false);
 }
 

@@ -179,7 +179,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("own_attachment", &[]),
     ("event_log", &["metrics", "mutex", "own_attachment"]),
     ("directory", &[]),
-    ("symptoms", &["time"]),
+    ("symptoms", &["storage", "time"]),
     ("protocol_task", &["convert", "directory", "event_log", "metrics", "mutex", "net", "storage", "symptoms", "time"]),
     ("security", &["metrics", "mutex", "net", "protocol_task", "storage", "time"]),
     ("membership", &["convert", "event_log", "mutex", "net", "protocol_task", "security"]),

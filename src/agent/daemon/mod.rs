@@ -45,7 +45,7 @@ use super::endpoints::health_checks;
 use super::event_log::EventLog;
 use super::history;
 use super::member_tasks::address_watch::{AddressConfig, AddressWatch};
-use super::member_tasks::maintenance::{SavedContacts, maintain, save_contacts};
+use super::member_tasks::maintenance::{SavedContacts, maintain, save_contacts, save_outages};
 use super::member_tasks::rpc_server::{self, Service};
 use super::membership::{Membership, count_nodes};
 use super::metrics::{self, Recorder};
@@ -860,6 +860,7 @@ impl Daemon {
     /// Stops the running membership. The stored one stays.
     async fn stop_membership(&self, membership: &Membership) {
         save_contacts(&membership.core, &self.state, &mut SavedContacts::default(), true).await;
+        save_outages(&membership.core, &self.state).await;
         membership.stop(CloseReason::Shutdown).await;
         self.set_membership(None);
     }

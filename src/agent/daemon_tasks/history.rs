@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use gossipd_client::api::HistoryEntry;
 use gossipd_client::api::watch::{Change, CloseReason, Topic};
 use gossipd_core::node::Node;
+use gossipd_core::record::Status;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -30,6 +31,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Smaller jumps of the clock, and shorter stops of the process, are not recorded.
 const JUMP_MS_MIN: u64 = 3_000;
+/// The endpoints of a node have arrived so long after its return.
+const TABLES_MS: u64 = 10_000;
 
 fn now() -> String {
     rfc3339(unix_ms(SystemTime::now()))
@@ -139,7 +142,7 @@ impl Writer<'_> {
             };
             return self.blocking(move |recorder| recorder.close(gap(state, Some(why), &time))).await;
         }
-        if self.cursor.is_none() || !self.is_whole {
+        if self.cursor.is_none() || !self.is_whole || (with_findings && self.has_wait_ended().await) {
             self.resume().await?;
         }
         let gaps = [("not synced", !self.is_whole), ("isolated", self.membership.event_log.view().isolated)];
@@ -154,6 +157,23 @@ impl Writer<'_> {
         }
         (*lock(&self.daemon.history.unwritten), self.read_at) = (None, time);
         Ok(())
+    }
+
+    /// Whether a node whose endpoints were unknown is back, or has been removed.
+    async fn has_wait_ended(&self) -> bool {
+        let awaited = lock(&self.recorder).awaited();
+        if awaited.is_empty() {
+            return false;
+        }
+        let now_ms = unix_ms(SystemTime::now());
+        let has_ended = move |node: &Node| {
+            let mut members = awaited.into_iter().map(|id| node.member(id));
+            members.any(|member| {
+                member
+                    .is_none_or(|member| member.status != Status::Down && now_ms.abs_diff(member.since_ms) >= TABLES_MS)
+            })
+        };
+        self.membership.core.query(has_ended).await.unwrap_or(false)
     }
 
     /// Passes the new changes to the recorder. Returns why the membership has ended, if it has.
@@ -187,7 +207,7 @@ impl Writer<'_> {
         Ok(None)
     }
 
-    /// Takes a snapshot if there is no cursor, or if this node has just heard of all members.
+    /// Takes a snapshot if there is no cursor, or if this node has heard of all members.
     async fn resume(&mut self) -> io::Result<()> {
         let (is_joined, has_cursor, me) =
             (self.membership.is_joined(), self.cursor.is_some(), self.membership.trust.me);

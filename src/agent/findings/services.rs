@@ -1,21 +1,27 @@
-//! The services that endpoints register: a row for each service that its checks have taken out of use, and numbers for the metrics.
+//! The services that endpoints register, as [`Tally::state`] judges them: in words for `status`, and in numbers for the metrics.
 //!
 //! Rows are no findings, because a broken service must not fail the readiness of a node. A node whose lists may be out of date
 //! judges no service.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use gossipd_client::api::{ServiceRow, ServiceState, ServicesStatus};
-use gossipd_core::node::Node;
+use gossipd_client::api::{
+    FindingCode, GoneService, RegisteredService, RegisteredState, ServiceRow, ServiceState, ServicesReport,
+    ServicesStatus,
+};
+use gossipd_core::node::{Node, Now};
+use gossipd_core::record::NodeId;
 use gossipd_core::record::network::CHECK_FAILURE_LABEL;
 
-use super::refusals::name;
+use super::refusals::{list, name};
 use crate::agent::membership::Membership;
 use crate::agent::metrics::{SERVICES_MAX, ServiceEndpoints, ServiceSeries};
 use crate::agent::mutex::lock;
 use crate::agent::net::refused::difference;
 use crate::agent::protocol_task::errors::Stopped;
-use crate::agent::symptoms::services::{Absent, Tally};
+use crate::agent::symptoms::owners::Absent;
+use crate::agent::symptoms::services::{Services, Tally};
 
 /// Why this node cannot judge; `None`: it can.
 fn doubt(membership: &Membership) -> Option<&'static str> {
@@ -31,59 +37,106 @@ fn doubt(membership: &Membership) -> Option<&'static str> {
 ///
 /// # Errors
 /// [`Stopped`].
-pub(in crate::agent) async fn add_rows(membership: &Membership, status: &mut ServicesStatus) -> Result<(), Stopped> {
+pub(in crate::agent) async fn report(
+    membership: &Membership,
+    agent: ServicesStatus,
+) -> Result<ServicesReport, Stopped> {
     let symptoms = Arc::clone(&membership.core.symptoms);
     if let Some(doubt) = doubt(membership) {
-        if status.unknown.is_none() && lock(&symptoms).services.has_monitored() {
-            *status = ServicesStatus::unknown(doubt);
-        }
-        return Ok(());
-    }
-    if !lock(&symptoms).services.has_unhealthy() {
-        return Ok(());
+        let is_blind = agent.unknown.is_none() && lock(&symptoms).services.has_monitored();
+        return Ok(if is_blind { ServicesStatus::unknown(doubt) } else { agent }.into());
     }
 
     let clock = membership.core.clock;
-    let judge = move |node: &Node| {
-        let symptoms = lock(&symptoms);
-        let mut unserved = symptoms.services.tallies(&Absent::of(node), clock.now().mono);
-        unserved.retain(|(_, tally)| tally.usable + tally.last_resort == 0);
-        let rows: Vec<_> = unserved.iter().filter_map(|(service, tally)| row(node, service, tally)).collect();
-        (rows, unserved.iter().filter(|(_, tally)| tally.failing == 0 && tally.not_judged > 0).count())
+    let add = move |node: &Node| {
+        let mut report = ServicesReport::from(agent);
+        add_registered(&mut report, &mut lock(&symptoms).services, node, clock.now());
+        report
     };
-    let (mut rows, not_judged) = membership.core.query(judge).await?;
+    let mut report = membership.core.query(add).await?;
 
-    // The row of the agent comes first, if other endpoints have the name of its service.
-    rows.append(&mut status.rows);
-    rows.reverse();
-    rows.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
-    rows.dedup_by(|a, b| (a.state, &a.name) == (b.state, &b.name));
-    status.rows = rows;
-    status.not_judged += not_judged;
-    Ok(())
+    // The row of the agent stays, if other endpoints have the name of its service.
+    report.rows.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
+    report.rows.dedup_by(|a, b| (a.state, &a.name) == (b.state, &b.name));
+    Ok(report)
 }
 
-/// The row of a service without a usable endpoint; `None` if none of its checks fails.
-fn row(node: &Node, service: &str, tally: &Tally) -> Option<ServiceRow> {
-    let (failed, age) = tally.latest_failure?;
-    let host = node.member(failed.owner).map_or_else(|| failed.owner.to_string(), |member| name(&member));
-    let reason = node.endpoints().endpoint(failed).and_then(|mut endpoint| endpoint.labels.remove(CHECK_FAILURE_LABEL));
-    let reason = reason.unwrap_or_else(|| "no check has passed".to_owned());
-    let wanted = tally.failing + tally.down + tally.starting + tally.not_judged;
-    let time = difference(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-    Some(ServiceRow {
+fn add_registered(report: &mut ServicesReport, services: &mut Services, node: &Node, now: Now) {
+    services.review(node, now);
+    let registered = report.registered.insert(Vec::new());
+    if services.is_empty() {
+        return;
+    }
+
+    for (service, tally) in services.tallies(&Absent::of(node), now.mono) {
+        if tally.has_only_tasks || services.is_gone(service) {
+            continue;
+        }
+        let state = tally.state();
+        match state {
+            RegisteredState::Down => report.rows.push(row(node, now, service, &tally)),
+            RegisteredState::Starting => report.not_judged += usize::from(tally.not_judged > 0),
+            _ => {}
+        }
+        let failed = tally.down_on.into_keys().chain(tally.failing_on).collect();
+        let drained = Vec::from_iter(tally.drained_on);
+        registered.push(RegisteredService::new(service.to_owned(), state, tally.failing, failed, drained));
+    }
+
+    for gone in services.gone() {
+        let age = Duration::from_millis(now.unix_ms.saturating_sub(gone.at_ms));
+        let what = format!("its last endpoint has ended on {}, {} ago", gone.host, in_words(age));
+        let remedy =
+            format!("start it again on {}; if it has ended on purpose, this entry ends after a day", gone.host);
+        report.gone.push(GoneService::new(gone.service.clone(), gone.node, age.as_secs(), what, remedy));
+    }
+}
+
+fn in_words(age: Duration) -> String {
+    difference(i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The row of a service that is down. It has lasted since its last endpoint failed.
+fn row(node: &Node, now: Now, service: &str, tally: &Tally) -> ServiceRow {
+    let host = |id: NodeId| node.member(id).map_or_else(|| id.to_string(), |member| name(&member));
+    let wanted = tally.failed() + tally.starting + tally.not_judged;
+    let mut what = format!("0 of {wanted} endpoints are usable");
+    let mut age = Duration::MAX;
+    let mut remedy = "bring one of its nodes back, or register the service on another node".to_owned();
+
+    if let Some((failed, unhealthy_for)) = tally.latest_failure {
+        let reason =
+            node.endpoints().endpoint(failed).and_then(|mut endpoint| endpoint.labels.remove(CHECK_FAILURE_LABEL));
+        let reason = reason.unwrap_or_else(|| "no check has passed".to_owned());
+        what += &format!("; unhealthy on {} for {}: {reason}", host(failed.owner), in_words(unhealthy_for));
+        age = unhealthy_for;
+        remedy = format!(
+            "repair the service, or correct its check: 'gossipctl endpoint ls --service {service}' has each reason; \
+             to take it out of use, run 'gossipctl endpoint disable --service {service}' on its nodes"
+        );
+    }
+
+    let down_since =
+        tally.down_on.iter().filter_map(|(id, stored)| stored.or_else(|| Some(node.member(*id)?.since_ms)));
+    if let Some(since_ms) = down_since.max() {
+        let down_for = Duration::from_millis(now.unix_ms.saturating_sub(since_ms));
+        let hosts: Vec<_> = tally.down_on.keys().copied().map(host).collect();
+        let (noun, verb) = if hosts.len() == 1 { ("node", "has") } else { ("nodes", "have") };
+        what += &format!("; {noun} {} {verb} been down for {}", list(&hosts), in_words(down_for));
+        age = age.min(down_for);
+    }
+
+    let finding = (tally.failing == 0).then_some(FindingCode::MembersDown);
+    ServiceRow {
         name: service.to_owned(),
         state: ServiceState::Down,
         serving: 0,
         wanted,
         for_s: age.as_secs(),
-        what: format!("0 of {wanted} endpoints are usable; unhealthy on {host} for {time}: {reason}"),
-        remedy: format!(
-            "repair the service, or correct its check: 'gossipctl endpoint ls --service {service}' has each reason; \
-             to take it out of use, run 'gossipctl endpoint disable --service {service}' on its nodes"
-        ),
-        finding: None,
-    })
+        what,
+        remedy,
+        finding,
+    }
 }
 
 /// The numbers for the metrics. Services with failed endpoints are the last to be omitted.
@@ -98,16 +151,18 @@ pub(in crate::agent) async fn series(membership: &Membership) -> Result<ServiceS
 
     let clock = membership.core.clock;
     let count = move |node: &Node| {
-        let symptoms = lock(&symptoms);
-        let mut tallies = symptoms.services.tallies(&Absent::of(node), clock.now().mono);
-        tallies.sort_by_key(|(_, tally)| (tally.failing + tally.down == 0, tally.usable > 0));
+        let services = &mut lock(&symptoms).services;
+        services.review(node, clock.now());
+        let mut tallies = Vec::from_iter(services.tallies(&Absent::of(node), clock.now().mono));
+        tallies.sort_by_key(|(_, tally)| (tally.failed() == 0, tally.usable > 0));
         let omitted = tallies.len().saturating_sub(SERVICES_MAX);
-        let services = tallies.into_iter().take(SERVICES_MAX).map(|(service, tally)| ServiceEndpoints {
+        let counted = tallies.into_iter().take(SERVICES_MAX).map(|(service, tally)| ServiceEndpoints {
             service: service.to_owned(),
             usable: tally.usable,
-            failed: tally.failing + tally.down,
+            failed: tally.failed(),
         });
-        ServiceSeries { services: services.collect(), omitted }
+        let gone = services.gone().into_iter().map(|gone| gone.service.clone()).collect();
+        ServiceSeries { services: counted.collect(), omitted, gone }
     };
     membership.core.query(count).await
 }

@@ -63,6 +63,16 @@ pub(super) fn standing(entry: &Entry) -> (&str, Option<u64>) {
     (&entry.state, entry.version)
 }
 
+/// The node of an entry that says that this node is down.
+pub(super) fn down_node(entry: &Entry) -> Option<NodeId> {
+    if entry.kind == "node" && entry.state == Status::Down.word() { entry.id.parse().ok() } else { None }
+}
+
+/// The node of an entry about an endpoint.
+pub(super) fn owner(entry: &Entry) -> Option<NodeId> {
+    if entry.kind == "endpoint" { entry.id.split('/').nth(1)?.parse().ok() } else { None }
+}
+
 fn served(name: &str) -> Entry {
     let mut service = entry("service", format!("service/{name}"), format!("service {name}"), "usable");
     service.services.push(name.to_owned());

@@ -2,7 +2,7 @@
 //!
 //! So the history keeps no copy of the cluster in memory: it replays its files for that comparison.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,9 @@ use std::time::Instant;
 use gossipd_client::api::HistoryEntry as Entry;
 use gossipd_client::api::watch::{Change, Object};
 
-use super::entries::{Cluster, ended, gap, standing};
+use gossipd_core::record::NodeId;
+
+use super::entries::{Cluster, down_node, ended, gap, owner, standing};
 use super::files::Folder;
 use super::noise::{Noise, WINDOW};
 
@@ -33,12 +35,14 @@ pub(crate) struct Recorder {
     /// Since when changes of nodes and endpoints are missed. Until the first sync, they would all look new.
     missed_since: Option<String>,
     queued: Vec<Entry>,
+    /// Nodes that were down at the last snapshot, which therefore lacked their endpoints.
+    awaited: BTreeSet<NodeId>,
 }
 
 impl Recorder {
     pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
-        let (cluster, noise, seq, conditions, missed_since, queued) = Default::default();
-        Self { folder: Folder { path, bytes_max }, cluster, noise, seq, conditions, missed_since, queued }
+        let (cluster, noise, seq, conditions, missed_since, queued, awaited) = Default::default();
+        Self { folder: Folder { path, bytes_max }, cluster, noise, seq, conditions, missed_since, queued, awaited }
     }
 
     /// Ends a gap: the time without a recorder, or `missed`. Records how the snapshot differs from the files, if it `is_whole`.
@@ -75,7 +79,13 @@ impl Recorder {
                 (entry.time, entry.after) = (time.to_owned(), after.clone());
                 entry
             };
+            // A sync brings no endpoints of a node that is down. They are unknown, and have not ended.
+            let mut silent = BTreeSet::new();
             for entry in present {
+                silent.extend(down_node(&entry));
+                if let Some(owner) = owner(&entry) {
+                    silent.remove(&owner);
+                }
                 if known.remove(&hasher.hash_one(&entry.id)) != Some(hasher.hash_one(standing(&entry))) {
                     self.queued.push(dated(entry));
                 }
@@ -83,16 +93,28 @@ impl Recorder {
                     self.write(Instant::now())?;
                 }
             }
+            self.awaited.clear();
             if !known.is_empty() {
-                let gone =
-                    |last: Entry| known.contains_key(&hasher.hash_one(&last.id)).then(|| dated(ended(last, time)));
-                self.folder.known(|last| self.queued.extend(gone(last)))?;
+                self.folder.known(|last| {
+                    if !known.contains_key(&hasher.hash_one(&last.id)) {
+                        return;
+                    }
+                    match owner(&last).filter(|owner| silent.contains(owner)) {
+                        Some(owner) => _ = self.awaited.insert(owner),
+                        None => self.queued.push(dated(ended(last, time))),
+                    }
+                })?;
             }
         } else {
             self.folder.begin(present, time)?;
         }
         self.cluster = cluster;
         Ok(())
+    }
+
+    /// When one of these nodes is no longer down, [`Self::resume`] finds out which of its endpoints have ended.
+    pub(crate) fn awaited(&self) -> Vec<NodeId> {
+        self.awaited.iter().copied().collect()
     }
 
     /// `user_of` gives the local user who has asked for a version of a setting.

@@ -1,4 +1,4 @@
-//! Periodic jobs of a member: saves contacts, renews the certificate, follows a CA rotation, and keeps the managers'
+//! Periodic jobs of a member: saves contacts and outages, renews the certificate, follows a CA rotation, and keeps the managers'
 //! secrets equal. Changes of members or spec entries trigger the jobs early.
 
 use std::future::pending;
@@ -14,10 +14,12 @@ use tokio::time::{sleep, timeout};
 
 use super::address_watch;
 use crate::agent::metrics;
+use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::protocol_task::messages::CoreProgress;
 use crate::agent::security::token_rotation::finish_interrupted_rotations;
 use crate::agent::security::{Trust, ca_rotation, join, lost_managers, settings};
+use crate::agent::storage::outages::Outages;
 use crate::agent::storage::shared::SharedState;
 use crate::agent::time::{rfc3339, unix_ms};
 
@@ -80,6 +82,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         if since_save >= SAVE_PAUSE && save_contacts(core, state, &mut saved, since_save >= RESTARTS_PAUSE).await {
             saved_at = Instant::now();
         }
+        save_outages(core, state).await;
         move_attachments(trust, core).await;
         if specs != core.progress().specs {
             // The new entry may be about a token whose secret this manager does not have.
@@ -210,4 +213,23 @@ pub(in crate::agent) async fn save_contacts(
         Err(error) => tracing::warn!(%error, "contacts not saved"),
     }
     true
+}
+
+/// Stores the services that are down or gone, if they have changed.
+pub(in crate::agent) async fn save_outages(core: &CoreHandle, state: &SharedState) {
+    let (symptoms, clock) = (Arc::clone(&core.symptoms), core.clock);
+    let changed = move |node: &Node| -> Option<Outages> {
+        let mut symptoms = lock(&symptoms);
+        symptoms.services.review(node, clock.now());
+        Some(symptoms.services.to_store(node)).filter(|outages| *outages != symptoms.stored)
+    };
+    let Ok(Some(outages)) = core.query(changed).await else { return };
+
+    let copy = outages.clone();
+    // As with the contacts, no write after a leave makes the file again.
+    let written = state.write(move |dir| if dir.cluster_path().exists() { dir.save_outages(copy) } else { Ok(()) });
+    match written.await {
+        Ok(()) => lock(&core.symptoms).stored = outages,
+        Err(error) => tracing::warn!(%error, "the services that are down or gone are not saved"),
+    }
 }

@@ -96,7 +96,19 @@ impl Task {
 
     fn endpoint_changed(&self, name: EndpointName, old: Option<&Endpoint>, new: Option<&Endpoint>, was_down: bool) {
         lock(&self.directory).endpoint_changed(name, old, new);
-        lock(&self.symptoms).services.endpoint_changed(self.clock.now().mono, name, old, new, was_down);
+
+        let now = self.clock.now();
+        let services = &mut lock(&self.symptoms).services;
+        services.endpoint_changed(now.mono, name, old, new, was_down);
+        if let Some(old) = old {
+            services.note_end(self.driver.node(), now, name, old, new, was_down);
+        }
+        // The endpoints of the first sync are not new.
+        if let Some(new) = new
+            && self.progress.borrow().is_complete
+        {
+            services.note_begin(old, new);
+        }
     }
 
     fn member_changed(&self, revision: u64, cause: Cause, old: Option<Box<Member>>, new: Option<Box<Member>>) {

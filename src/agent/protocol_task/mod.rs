@@ -163,7 +163,7 @@ impl Task {
             rpc_client: Arc::new(RpcClient::new(cluster, driver.node().identity().id, revocations, untrusted)),
             rights,
             directory: Arc::new(Mutex::new(Directory::of(driver.node()))),
-            symptoms: Arc::new(Mutex::new(Symptoms::of(driver.node(), clock.now().mono))),
+            symptoms: Arc::new(Mutex::new(Symptoms::of(driver.node(), clock.now().mono, state.read().outages()))),
             disk: Disk::new(state),
             timer_deferral: TimerDeferral::default(),
             driver,

@@ -7,6 +7,7 @@
 //!                is a member
 //! contacts.json  addresses of other members, and the members as they were last known
 //! metadata.json  metadata that local programs attach to this node
+//! outages.json   services that are down or gone (see `outages`); not in backups
 //! store.redb     spec entries, and this node's own endpoints (see `database`)
 //! history/       what this node has seen (see `history::files`); not in backups, and it stays after a leave
 //! services.tar   only after a restore: the secrets and large configs of the backup, until the services agent has stored them
@@ -49,6 +50,7 @@ use zeroize::Zeroizing;
 use super::backup;
 use super::database::Database;
 use super::files::{StateError, lock_file, open_no_link};
+use super::outages::Outages;
 use crate::agent::metrics;
 use crate::agent::net::addresses::InterfaceAddr;
 
@@ -57,6 +59,7 @@ const CLUSTER_FILE: &str = "cluster.json";
 const CONTACTS_FILE: &str = "contacts.json";
 const APPLIER_FILE: &str = "applier";
 const METADATA_FILE: &str = "metadata.json";
+const OUTAGES_FILE: &str = "outages.json";
 const LOCK_FILE: &str = "lock";
 /// The files of a backup, without the database.
 const FILES: [&str; 5] = [NODE_FILE, CLUSTER_FILE, CONTACTS_FILE, METADATA_FILE, APPLIER_FILE];
@@ -195,6 +198,15 @@ struct MetadataFile {
     metadata: BTreeMap<String, String>,
     #[serde(flatten)]
     unknown: Unknown,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct OutagesFile {
+    format: u32,
+    /// The id of this node in the membership that the file is about.
+    node: NodeId,
+    #[serde(flatten)]
+    outages: Outages,
 }
 
 /// The options of `init` or `join`, as typed. Frozen: see the module's header.
@@ -680,6 +692,8 @@ impl StateDir {
         self.unknown_contacts.clear();
         remove(&self.path.join(CONTACTS_FILE))?;
         self.has_contacts = false;
+        // A leftover has another node id than the next membership.
+        let _ = remove(&self.path.join(OUTAGES_FILE));
         // Leftovers do no harm: in another cluster their signatures are not valid.
         if let Err(error) = self.database.clear() {
             tracing::warn!(%error, "spec entries of the former cluster are still on the disk");
@@ -706,6 +720,26 @@ impl StateDir {
         let known: Option<MetadataFile> = read(&self.path.join(METADATA_FILE)).ok().flatten();
         let unknown = known.unwrap_or_default().unknown;
         write(&self.path, METADATA_FILE, &MetadataFile { format: FORMAT, metadata, unknown })
+    }
+
+    /// Reads the services that were down or gone. A damaged file is logged and counts as empty.
+    pub(crate) fn outages(&self) -> Outages {
+        match read::<OutagesFile>(&self.path.join(OUTAGES_FILE)) {
+            Ok(Some(file)) if file.node == self.node.id => file.outages,
+            Ok(_) => Outages::default(),
+            Err(error) => {
+                tracing::warn!(%error, "this node has forgotten which services were down or gone before its start");
+                Outages::default()
+            }
+        }
+    }
+
+    /// Stores the services that are down or gone.
+    ///
+    /// # Errors
+    /// [`StateError`]; the old content stays.
+    pub(crate) fn save_outages(&mut self, outages: Outages) -> Result<(), StateError> {
+        write(&self.path, OUTAGES_FILE, &OutagesFile { format: FORMAT, node: self.node.id, outages })
     }
 
     /// The names of the programs that report which changes they have applied, without the services agent. The empty name stands for programs without a name.
@@ -855,6 +889,7 @@ pub(crate) fn parse_any(bytes: &[u8]) {
     let contacts = parse::<ContactsFile>(path, bytes).map(|file| file.members).unwrap_or_default();
     contacts.into_iter().for_each(|member| drop(member.known()));
     let _ = (parse::<MetadataFile>(path, bytes).is_ok(), addresses_in(bytes));
+    let _ = parse::<OutagesFile>(path, bytes);
 }
 
 fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<(), StateError> {

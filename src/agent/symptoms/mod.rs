@@ -1,12 +1,16 @@
 //! Troubles of the cluster that only show over time. The protocol task feeds them with its events, so they need no message, and a
-//! question decodes no table. They are in memory only.
+//! question decodes no table. Only services that are down or gone outlast a restart, in `outages.json`.
 //!
 //! | module | trouble |
 //! |---|---|
 //! | [`flapping`] | members that fail again and again |
-//! | [`services`] | services without a usable endpoint |
+//! | [`services`] | the one rule for the state of a registered service |
+//! | [`owners`] | why the endpoints of a member are not usable |
+//! | [`gone`] | services whose last endpoint has ended |
 
 pub(super) mod flapping;
+mod gone;
+pub(super) mod owners;
 pub(super) mod services;
 
 use std::sync::{Arc, Mutex};
@@ -15,6 +19,7 @@ use gossipd_core::node::{Instant, Node};
 
 use self::flapping::{CALM, Flapping};
 use self::services::{START, Services};
+use super::storage::outages::Outages;
 use super::time::shortened;
 
 pub(super) type SharedSymptoms = Arc<Mutex<Symptoms>>;
@@ -23,16 +28,18 @@ pub(super) type SharedSymptoms = Arc<Mutex<Symptoms>>;
 pub(super) struct Symptoms {
     pub flapping: Flapping,
     pub services: Services,
+    /// What the disk has of the services.
+    pub stored: Outages,
 }
 
 impl Symptoms {
-    /// Begins with the endpoints that a node has at its start.
-    pub(super) fn of(node: &Node, now: Instant) -> Self {
-        let mut services = Services::new(shortened(START));
+    /// Begins with the endpoints that a node has at its start, and with what its last process has stored.
+    pub(super) fn of(node: &Node, now: Instant, stored: Outages) -> Self {
+        let mut services = Services::new(shortened(START), stored.clone());
         let tables = node.endpoints();
         for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {
             services.endpoint_changed(now, name, None, body.endpoint().ok().as_ref(), false);
         }
-        Self { flapping: Flapping::new(shortened(CALM)), services }
+        Self { flapping: Flapping::new(shortened(CALM)), services, stored }
     }
 }

@@ -1,54 +1,34 @@
-//! Counts the endpoints of each service by what they can do. Endpoints with one service name count together, as in DNS.
+//! The one rule for the state of a registered service: [`Tally::state`]. `status`, the page, the metrics and `gossipctl notify` follow it.
+//! Endpoints with one service name count together, as in DNS.
 //!
 //! An endpoint is unhealthy before its first check has passed, too. So an endpoint *fails* only if it was enabled until its check
 //! failed, or if it has been unhealthy for [`START`]. Tasks of the services agent, and endpoints with `gossipd.monitor=false`, count
 //! while they are usable, and never fail.
+//!
+//! Two things are remembered, as no table has them:
+//! - A service is *gone* if its last endpoint in use has ended. An endpoint is *in use* unless it is disabled, or its node is drained.
+//! - A sync does not bring the tables of a node that is down. So after a restart, its endpoints are *recalled* from the disk.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gossipd_core::node::{Instant, Node};
-use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Cidr, Endpoint, EndpointName, EndpointState};
-use gossipd_core::record::{Availability, NodeId, Status};
+use gossipd_client::api::RegisteredState;
+use gossipd_core::node::{Instant, KnownMember, Node, Now};
+use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
+use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
-use gossipd_core::traffic::Offer;
+use gossipd_core::wire::endpoint_delta::Scope;
+
+use super::gone::Gone;
+use super::owners::{Absence, Absent, host, is_drained};
+use crate::agent::storage::outages::{Outages, StoredDown, StoredGone};
 
 /// The time for the first pass of a check. The services agent waits as long for a task.
 pub(super) const START: Duration = Duration::from_secs(60);
-
-/// Why the endpoints of a node are not usable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Absence {
-    /// They are still the last resort.
-    Suspect,
-    /// The node is drained, or has announced that it goes.
-    Planned,
-    Down,
-}
-
-/// The members whose enabled endpoints are not usable.
-#[derive(Debug, Default)]
-pub(in crate::agent) struct Absent(BTreeMap<NodeId, Absence>);
-
-impl Absent {
-    pub(in crate::agent) fn of(node: &Node) -> Self {
-        let addresses = vec![Cidr::host(Ipv4Addr::LOCALHOST.into())];
-        let enabled = Endpoint { state: EndpointState::Enabled, addresses, ..Endpoint::default() };
-        let absent = node.members().into_iter().filter_map(|member| {
-            let id = member.swim.identity.id;
-            let absence = match node.offer(id, &enabled) {
-                Some(Offer::Usable) => return None,
-                Some(Offer::LastResort) => Absence::Suspect,
-                None if member.availability() == Some(Availability::Drain) => Absence::Planned,
-                None if member.status == Status::Down => Absence::Down,
-                None => Absence::Planned,
-            };
-            Some((id, absence))
-        });
-        Self(absent.collect())
-    }
-}
+/// The tables of a node have arrived so long after its return, or `tables-behind` says why not.
+const TABLES_MS: u64 = 10_000;
+/// Pairs of a service and a node that is down on the disk, at most.
+const DOWN_MAX: usize = 1_000;
 
 /// How an endpoint has become unhealthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,36 +57,123 @@ struct Enabled {
 struct Service {
     /// In any state.
     endpoints: usize,
+    /// Those of them that are tasks of the services agent.
+    tasks: usize,
+    /// Those of them that a label exempts.
+    exempt: usize,
     /// Sorted.
     enabled: Vec<Enabled>,
     unhealthy: BTreeMap<EndpointName, Unhealthy>,
 }
 
-/// The endpoints of a service, without those that an operator has disabled or drained.
+impl Service {
+    /// The nodes of its endpoints that are not disabled.
+    fn owners(&self) -> impl Iterator<Item = NodeId> {
+        self.enabled.iter().map(|enabled| enabled.owner).chain(self.unhealthy.keys().map(|name| name.owner))
+    }
+
+    /// The nodes of its endpoints that can fail.
+    fn monitored_owners(&self) -> impl Iterator<Item = NodeId> {
+        let enabled = self.enabled.iter().filter(|enabled| enabled.is_monitored).map(|enabled| enabled.owner);
+        enabled.chain(self.unhealthy.keys().map(|name| name.owner))
+    }
+
+    fn is_in_use(&self, node: &Node) -> bool {
+        self.owners().any(|owner| node.member(owner).is_some_and(|member| !is_drained(&member)))
+    }
+}
+
+/// Endpoints that only the disk knows.
+#[derive(Debug)]
+struct Recalled {
+    stored: StoredDown,
+    /// This process has seen their node down. Otherwise they may have ended in order, long ago.
+    is_confirmed: bool,
+}
+
+/// The endpoints of a service, without those that an operator has disabled.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::agent) struct Tally {
     pub usable: usize,
     /// Enabled, on a suspect node.
     pub last_resort: usize,
+    /// Their nodes are going or returning.
+    pub in_transit: usize,
     /// Their checks fail.
     pub failing: usize,
     /// The last of them to fail, and for how long it has been unhealthy.
     pub latest_failure: Option<(EndpointName, Duration)>,
+    pub failing_on: BTreeSet<NodeId>,
     /// Their nodes are down.
     pub down: usize,
+    /// These nodes. For recalled endpoints: since when, as the member list may have a later time.
+    pub down_on: BTreeMap<NodeId, Option<u64>>,
     pub starting: usize,
     /// They either fail or start: this node has not seen them for long enough.
     pub not_judged: usize,
+    pub drained_on: BTreeSet<NodeId>,
+    pub has_exempt: bool,
+    /// The services agent judges the service.
+    pub has_only_tasks: bool,
+}
+
+impl Tally {
+    pub(in crate::agent) const fn failed(&self) -> usize {
+        self.failing + self.down
+    }
+
+    pub(in crate::agent) fn state(&self) -> RegisteredState {
+        use RegisteredState as State;
+        let first_that_holds = [
+            (self.usable > 0 && self.failed() == 0, State::Ready),
+            (self.usable > 0, State::Degraded),
+            (self.last_resort > 0, State::Suspect),
+            (self.failed() > 0, State::Down),
+            (self.in_transit > 0, State::Suspect),
+            (self.starting + self.not_judged > 0, State::Starting),
+            (!self.drained_on.is_empty(), State::Drained),
+            (self.has_exempt, State::Exempt),
+        ];
+        first_that_holds.into_iter().find(|(holds, _)| *holds).map_or(State::Disabled, |(_, state)| state)
+    }
+
+    /// Counts endpoints that can fail, if their node is the reason why they do not serve. Returns whether it is.
+    fn count_absent(&mut self, owner: NodeId, absent: &Absent, endpoints: usize, since_ms: Option<u64>) -> bool {
+        match absent.0.get(&owner) {
+            None | Some(Absence::Suspect) => return false,
+            Some(Absence::InTransit) => self.in_transit += endpoints,
+            Some(Absence::Drained) => _ = self.drained_on.insert(owner),
+            Some(Absence::Down) => {
+                self.down += endpoints;
+                self.down_on.insert(owner, since_ms);
+            }
+        }
+        true
+    }
 }
 
 #[derive(Debug)]
 pub(in crate::agent) struct Services {
     by_name: BTreeMap<Box<str>, Service>,
+    recalled: BTreeMap<Box<str>, Vec<Recalled>>,
+    gone: Gone,
     start: Duration,
 }
 
+fn service_of(endpoint: &Endpoint) -> Option<&str> {
+    endpoint.service.as_ref().map(|service| service.name.as_str())
+}
+
+fn is_task(endpoint: &Endpoint) -> bool {
+    endpoint.labels.contains_key(TASK_LABEL)
+}
+
+fn is_exempt(endpoint: &Endpoint) -> bool {
+    endpoint.labels.get(MONITOR_LABEL).is_some_and(|value| value == "false")
+}
+
 fn is_monitored(endpoint: &Endpoint) -> bool {
-    !endpoint.labels.contains_key(TASK_LABEL) && endpoint.labels.get(MONITOR_LABEL).is_none_or(|value| value != "false")
+    !is_task(endpoint) && !is_exempt(endpoint)
 }
 
 /// The state, if the endpoint could take traffic at all.
@@ -115,8 +182,16 @@ fn state_with_address(endpoint: &Endpoint) -> Option<EndpointState> {
 }
 
 impl Services {
-    pub(super) const fn new(start: Duration) -> Self {
-        Self { by_name: BTreeMap::new(), start }
+    pub(super) fn new(start: Duration, stored: Outages) -> Self {
+        let mut services = Self { by_name: BTreeMap::new(), recalled: BTreeMap::new(), gone: Gone::default(), start };
+        for stored in stored.down.into_iter().take(DOWN_MAX) {
+            let of_service = services.recalled.entry(stored.service.as_str().into()).or_default();
+            of_service.push(Recalled { stored, is_confirmed: false });
+        }
+        for gone in stored.gone {
+            services.gone.insert(gone);
+        }
+        services
     }
 
     /// `was_down`: the old record is from before an outage of its node.
@@ -140,10 +215,60 @@ impl Services {
         self.insert(name, new, before.unwrap_or(Unhealthy { since: now, onset }));
     }
 
+    /// An endpoint may have left its service. Follows [`Self::endpoint_changed`].
+    pub(in crate::agent) fn note_end(
+        &mut self,
+        node: &Node,
+        now: Now,
+        name: EndpointName,
+        old: &Endpoint,
+        new: Option<&Endpoint>,
+        was_down: bool,
+    ) {
+        let Some(service) = service_of(old) else { return };
+        let could_fail =
+            is_monitored(old) && state_with_address(old).is_some_and(|state| state != EndpointState::Disabled);
+        if new.and_then(service_of) == Some(service) || !could_fail {
+            return;
+        }
+
+        // An operator who removes a node gives up its services.
+        let Some(owner) = node.member(name.owner) else { return };
+        let is_given_up = (was_down && !owner.status.is_up()) || node.removal(name.owner).is_some();
+        // A node that detaches from a network drops its endpoints, though they go on.
+        let is_seen = node.endpoints().holds(Scope::Network(name.network));
+        if is_seen && !is_given_up && !is_drained(&owner) && !self.is_in_use(node, service) {
+            self.gone.insert(StoredGone {
+                service: service.to_owned(),
+                node: name.owner,
+                host: host(&owner),
+                at_ms: now.unix_ms,
+            });
+        }
+    }
+
+    /// An endpoint has been registered, or taken into use. Even a disabled endpoint shows that the service is looked after.
+    pub(in crate::agent) fn note_begin(&mut self, old: Option<&Endpoint>, new: &Endpoint) {
+        let Some(service) = service_of(new) else { return };
+        if old.is_none_or(|old| service_of(old) != Some(service) || old.state != new.state) {
+            self.gone.remove(service);
+        }
+    }
+
+    fn is_in_use(&self, node: &Node, service: &str) -> bool {
+        self.by_name.get(service).is_some_and(|service| service.is_in_use(node))
+    }
+
     fn insert(&mut self, name: EndpointName, endpoint: &Endpoint, if_unhealthy: Unhealthy) {
-        let Some(service) = &endpoint.service else { return };
-        let service = self.by_name.entry(service.name.as_str().into()).or_default();
+        let Some(key) = service_of(endpoint) else { return };
+        if let Some(recalled) = self.recalled.get_mut(key) {
+            recalled.retain(|recalled| recalled.stored.node != name.owner);
+        }
+
+        let service = self.by_name.entry(key.into()).or_default();
         service.endpoints += 1;
+        service.tasks += usize::from(is_task(endpoint));
+        service.exempt += usize::from(is_exempt(endpoint));
         let is_monitored = is_monitored(endpoint);
         match state_with_address(endpoint) {
             Some(EndpointState::Enabled) => {
@@ -157,7 +282,7 @@ impl Services {
     }
 
     fn remove(&mut self, name: EndpointName, endpoint: &Endpoint) -> Option<Unhealthy> {
-        let key = endpoint.service.as_ref()?.name.as_str();
+        let key = service_of(endpoint)?;
         let service = self.by_name.get_mut(key)?;
         let enabled = Enabled { owner: name.owner, is_monitored: is_monitored(endpoint) };
         if state_with_address(endpoint) == Some(EndpointState::Enabled)
@@ -168,50 +293,141 @@ impl Services {
         let unhealthy = service.unhealthy.remove(&name);
 
         service.endpoints = service.endpoints.saturating_sub(1);
+        service.tasks = service.tasks.saturating_sub(is_task(endpoint).into());
+        service.exempt = service.exempt.saturating_sub(is_exempt(endpoint).into());
         if service.endpoints == 0 {
             self.by_name.remove(key);
         }
         unhealthy
     }
 
+    /// Forgets what no longer holds. Comes before each question.
+    pub(in crate::agent) fn review(&mut self, node: &Node, now: Now) {
+        let mut known: Option<Vec<KnownMember>> = None;
+        for Recalled { stored, is_confirmed } in self.recalled.values_mut().flatten() {
+            let is_over = match node.member(stored.node) {
+                // Some seconds after its start, a node lists the members that only its disk knows.
+                None => known
+                    .get_or_insert_with(|| node.known_members())
+                    .iter()
+                    .all(|known| known.meta.head.owner != stored.node),
+                Some(owner) if owner.status == Status::Left => true,
+                Some(owner) if owner.status == Status::Down => {
+                    *is_confirmed = true;
+                    false
+                }
+                Some(owner) if now.unix_ms.abs_diff(owner.since_ms) < TABLES_MS => false,
+                Some(owner) => {
+                    // The node is back without these endpoints.
+                    if *is_confirmed && !is_drained(&owner) {
+                        let service = stored.service.clone();
+                        self.gone.insert(StoredGone {
+                            service,
+                            node: stored.node,
+                            host: host(&owner),
+                            at_ms: owner.since_ms,
+                        });
+                    }
+                    true
+                }
+            };
+            if is_over {
+                stored.endpoints = 0;
+            }
+        }
+        self.recalled.retain(|_, recalled| {
+            recalled.retain(|recalled| recalled.stored.endpoints > 0);
+            !recalled.is_empty()
+        });
+
+        let is_in_use = |service: &str| self.by_name.get(service).is_some_and(|service| service.is_in_use(node));
+        self.gone.tidy(now.unix_ms, |service| is_in_use(service) || self.recalled.contains_key(service));
+    }
+
+    /// What the next process has to know.
+    pub(in crate::agent) fn to_store(&self, node: &Node) -> Outages {
+        let mut down: Vec<_> = self.recalled.values().flatten().map(|recalled| recalled.stored.clone()).collect();
+        if node.count_by_status().get(&Status::Down).is_some_and(|count| *count > 0) {
+            let members = node.members().into_iter().filter(|member| member.status == Status::Down);
+            let since: BTreeMap<_, _> = members.map(|member| (member.swim.identity.id, member.since_ms)).collect();
+            for (name, service) in &self.by_name {
+                let mut owners: Vec<_> =
+                    service.monitored_owners().filter_map(|owner| since.get_key_value(&owner)).collect();
+                owners.sort_unstable();
+                down.extend(owners.chunk_by(|a, b| a == b).filter_map(|same| {
+                    let &(&node, &since_ms) = same.first()?;
+                    let endpoints = u16::try_from(same.len()).unwrap_or(u16::MAX);
+                    Some(StoredDown { service: name.to_string(), node, endpoints, since_ms })
+                }));
+            }
+        }
+        if down.len() > DOWN_MAX {
+            // Services that other endpoints still serve are the first to be left out.
+            let absent = Absent::of(node);
+            let is_served =
+                |service: &Service| service.enabled.iter().any(|enabled| !absent.0.contains_key(&enabled.owner));
+            down.sort_by_cached_key(|stored| self.by_name.get(stored.service.as_str()).is_some_and(is_served));
+            down.truncate(DOWN_MAX);
+        }
+        Outages { down, gone: self.gone().into_iter().cloned().collect() }
+    }
+
     pub(in crate::agent) fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.by_name.is_empty() && self.recalled.is_empty() && self.gone.is_empty()
     }
 
-    /// Whether a service has an endpoint that can fail.
+    /// Whether a service can be down or gone.
     pub(in crate::agent) fn has_monitored(&self) -> bool {
-        let has_some = |service: &Service| service.enabled.iter().any(|enabled| enabled.is_monitored);
-        self.has_unhealthy() || self.by_name.values().any(has_some)
+        let has_some = |service: &Service| service.monitored_owners().next().is_some();
+        !self.recalled.is_empty() || !self.gone.is_empty() || self.by_name.values().any(has_some)
     }
 
-    pub(in crate::agent) fn has_unhealthy(&self) -> bool {
-        self.by_name.values().any(|service| !service.unhealthy.is_empty())
+    /// The latest comes first.
+    pub(in crate::agent) fn gone(&self) -> Vec<&StoredGone> {
+        self.gone.list()
     }
 
-    /// All services, by name.
-    pub(in crate::agent) fn tallies(&self, absent: &Absent, now: Instant) -> Vec<(&str, Tally)> {
-        self.by_name.iter().map(|(name, service)| (&**name, self.tally(service, absent, now))).collect()
+    /// A service that is gone has a tally, too, if it still has endpoints that are not in use.
+    pub(in crate::agent) fn is_gone(&self, service: &str) -> bool {
+        self.gone.contains(service)
+    }
+
+    /// All services with endpoints, by name.
+    pub(in crate::agent) fn tallies(&self, absent: &Absent, now: Instant) -> BTreeMap<&str, Tally> {
+        let mut tallies: BTreeMap<_, _> =
+            self.by_name.iter().map(|(name, service)| (&**name, self.tally(service, absent, now))).collect();
+        for Recalled { stored, .. } in self.recalled.values().flatten() {
+            let tally = tallies.entry(stored.service.as_str()).or_default();
+            tally.has_only_tasks = false;
+            if !tally.count_absent(stored.node, absent, stored.endpoints.into(), Some(stored.since_ms)) {
+                tally.not_judged += usize::from(stored.endpoints);
+            }
+        }
+        tallies
     }
 
     fn tally(&self, service: &Service, absent: &Absent, now: Instant) -> Tally {
-        let mut tally = Tally::default();
+        let has_only_tasks = service.tasks == service.endpoints;
+        let mut tally = Tally { has_exempt: service.exempt > 0, has_only_tasks, ..Tally::default() };
         for Enabled { owner, is_monitored } in &service.enabled {
             match absent.0.get(owner) {
                 None => tally.usable += 1,
                 Some(Absence::Suspect) => tally.last_resort += 1,
-                Some(Absence::Down) => tally.down += usize::from(*is_monitored),
-                Some(Absence::Planned) => {}
+                Some(_) if *is_monitored => _ = tally.count_absent(*owner, absent, 1, None),
+                Some(_) => {}
             }
         }
         for (name, Unhealthy { since, onset }) in &service.unhealthy {
+            if tally.count_absent(name.owner, absent, 1, None) {
+                continue;
+            }
             let age = now - *since;
-            match (absent.0.get(&name.owner), onset) {
-                (Some(Absence::Planned), _) => {}
-                (Some(Absence::Down), _) => tally.down += 1,
-                (_, Onset::Start) if age < self.start => tally.starting += 1,
-                (_, Onset::Unseen) if age < self.start => tally.not_judged += 1,
+            match onset {
+                Onset::Start if age < self.start => tally.starting += 1,
+                Onset::Unseen if age < self.start => tally.not_judged += 1,
                 _ => {
                     tally.failing += 1;
+                    tally.failing_on.insert(name.owner);
                     if tally.latest_failure.is_none_or(|(_, shortest)| age < shortest) {
                         tally.latest_failure = Some((*name, age));
                     }
@@ -224,7 +440,9 @@ impl Services {
 
 #[cfg(test)]
 mod tests {
-    use gossipd_core::record::network::{self, EndpointId, NetworkId};
+    use std::net::Ipv4Addr;
+
+    use gossipd_core::record::network::{self, Cidr, EndpointId, NetworkId};
 
     use super::*;
 
@@ -250,7 +468,7 @@ mod tests {
     fn counted(changes: &str, absence: Option<Absence>, asked: u64) -> &'static str {
         let at = |second: u64| Instant::ZERO + Duration::from_secs(second);
         let name = EndpointName { network: NetworkId::HOST, owner: OWNER, id: EndpointId::from_bytes([2; 16]) };
-        let mut services = Services::new(START);
+        let mut services = Services::new(START, Outages::default());
         let mut old = None;
         for change in changes.split(", ") {
             let (second, word) = change.split_once(' ').unwrap();
@@ -260,8 +478,8 @@ mod tests {
             old = new;
         }
         let absent = Absent(absence.map(|absence| (OWNER, absence)).into_iter().collect());
-        let Some((_, tally)) = services.tallies(&absent, at(asked)).pop() else { return "no service" };
-        let Tally { usable, last_resort, failing, latest_failure: _, down, starting, not_judged } = tally;
+        let Some((_, tally)) = services.tallies(&absent, at(asked)).pop_last() else { return "no service" };
+        let Tally { usable, last_resort, failing, down, starting, not_judged, .. } = tally;
         let words = ["usable", "last resort", "failing", "down", "starting", "not judged"];
         let counts = [usable, last_resort, failing, down, starting, not_judged];
         assert!(counts.iter().sum::<usize>() <= 1, "{counts:?}");
@@ -297,14 +515,36 @@ mod tests {
     fn endpoint_of_a_drained_node_does_not_count_and_that_of_a_down_node_has_no_failing_check() {
         for (changes, absence, expected) in [
             ("0 enabled", Absence::Suspect, "last resort"),
-            ("0 enabled", Absence::Planned, "nothing"),
+            ("0 enabled", Absence::Drained, "nothing"),
+            ("0 enabled", Absence::InTransit, "nothing"),
             ("0 enabled", Absence::Down, "down"),
             ("0 enabled+task", Absence::Down, "nothing"),
             ("0 enabled, 1 failed", Absence::Suspect, "failing"),
-            ("0 enabled, 1 failed", Absence::Planned, "nothing"),
+            ("0 enabled, 1 failed", Absence::Drained, "nothing"),
             ("0 enabled, 1 failed", Absence::Down, "down"),
         ] {
             assert_eq!(counted(changes, Some(absence), 100), expected, "{changes}, {absence:?}");
+        }
+    }
+
+    #[test]
+    fn best_endpoint_decides_the_state_of_a_service() {
+        use RegisteredState as State;
+        let none = Tally::default;
+        for (tally, expected) in [
+            (Tally { usable: 1, starting: 1, ..none() }, State::Ready),
+            (Tally { usable: 1, failing: 1, ..none() }, State::Degraded),
+            (Tally { usable: 1, down: 1, ..none() }, State::Degraded),
+            (Tally { last_resort: 1, down: 1, ..none() }, State::Suspect),
+            (Tally { in_transit: 1, ..none() }, State::Suspect),
+            (Tally { down: 1, starting: 1, drained_on: [OWNER].into(), ..none() }, State::Down),
+            (Tally { failing: 1, has_exempt: true, ..none() }, State::Down),
+            (Tally { not_judged: 1, drained_on: [OWNER].into(), ..none() }, State::Starting),
+            (Tally { drained_on: [OWNER].into(), ..none() }, State::Drained),
+            (Tally { has_exempt: true, ..none() }, State::Exempt),
+            (none(), State::Disabled),
+        ] {
+            assert_eq!(tally.state(), expected, "{tally:?}");
         }
     }
 }

@@ -15,6 +15,7 @@
 //! | `follow` | the event stream, for commands that go on |
 //! | `question` | the messages between `ask` and `answer` |
 //! | `resolver` | whether this machine resolves the cluster's names |
+//! | `loopback` | whether a registered server listens on loopback only |
 //! | `shell`, `processes` | commands of users with a time limit; what `/proc` tells |
 //! | `template` | templates of `render` |
 //!
@@ -35,6 +36,7 @@ mod files;
 mod filter;
 mod findings;
 mod follow;
+mod loopback;
 mod names;
 mod options;
 mod output;

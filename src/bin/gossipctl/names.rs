@@ -63,3 +63,12 @@ pub(crate) async fn unconfirmed(client: &Client, what: &str, missing: &[NodeId])
     let message = format!("the change of {what} is in force, but these nodes have not confirmed it yet: {names}");
     Some(Failure::new(Exit::Failed, message))
 }
+
+/// The first `max` names, and the number of further names.
+pub(crate) fn first_names(names: &[impl AsRef<str>], max: usize) -> String {
+    let named = names.iter().take(max).map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(max) {
+        0 => named,
+        further => format!("{named} and {further} more"),
+    }
+}

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use gossipd::cli::table::printable;
 
-use crate::api::{ServiceRow, ServicesStatus};
+use crate::api::{GoneService, RegisteredService, RegisteredState, ServiceRow, ServicesReport, ServicesStatus};
 use crate::client::{Client, ClientError};
 use crate::sentences::on_lines;
 
@@ -15,44 +15,75 @@ const ROWS_MAX: usize = 10;
 
 /// Asks the daemon. No error ends `status`, whose findings matter more. None: the daemon is of an earlier version, and the user has not
 /// asked for the services (`is_required`).
-pub(crate) async fn ask(client: &Client, is_required: bool) -> Option<ServicesStatus> {
-    match client.services_status().await {
-        Ok(status) => Some(status),
+pub(crate) async fn ask(client: &Client, is_required: bool) -> Option<ServicesReport> {
+    match client.services_report().await {
+        Ok(report) => Some(report),
         Err(ClientError::Problem(problem)) if problem.status == 404 => is_required
-            .then(|| ServicesStatus::unknown("this daemon has an earlier version; upgrade it, and restart it")),
-        Err(error) => Some(ServicesStatus::unknown(error.to_string())),
+            .then(|| ServicesStatus::unknown("this daemon has an earlier version; upgrade it, and restart it").into()),
+        Err(error) => Some(ServicesStatus::unknown(error.to_string()).into()),
     }
 }
 
+/// The registered services in this state.
+pub(crate) fn in_state(report: &ServicesReport, state: RegisteredState) -> impl Iterator<Item = &RegisteredService> {
+    report.registered.iter().flatten().filter(move |service| service.state == state)
+}
+
+/// A row or a service that is gone.
+struct Listed<'a> {
+    state: &'static str,
+    name: &'a str,
+    what: &'a str,
+    remedy: String,
+}
+
+fn listed(report: &ServicesReport) -> Vec<Listed<'_>> {
+    let rows = report.rows.iter().map(|ServiceRow { name, state, what, remedy, finding, .. }| {
+        let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
+        Listed { state: state.word(), name, what, remedy }
+    });
+    let gone = report.gone.iter().map(|GoneService { name, what, remedy, .. }| Listed {
+        state: "gone",
+        name,
+        what,
+        remedy: printable(remedy),
+    });
+    rows.chain(gone).collect()
+}
+
 /// The summary and the rows. Empty in a cluster without services. `is_apart`: an empty line comes first.
-pub(crate) fn section(status: &ServicesStatus, is_apart: bool) -> String {
-    let summary = status.unknown.as_ref().map_or_else(|| counts(status), |why| format!("unknown: {}", printable(why)));
+pub(crate) fn section(report: &ServicesReport, is_apart: bool) -> String {
+    let all = listed(report);
+    let summary =
+        report.unknown.as_ref().map_or_else(|| counts(report, &all), |why| format!("unknown: {}", printable(why)));
     if summary.is_empty() {
         return summary;
     }
     let gap = |is_wanted| if is_wanted { "\n" } else { "" };
-    let mut out = format!("{}Services:   {summary}\n{}", gap(is_apart), gap(!status.rows.is_empty()));
-    let states = status.rows.iter().map(|row| row.state.word().len()).fold("problem".len(), usize::max);
-    let names = status.rows.iter().map(|row| row.name.len()).max().unwrap_or(0).min(NAME_WIDTH_MAX);
+    let mut out = format!("{}Services:   {summary}\n{}", gap(is_apart), gap(!all.is_empty()));
+    let states = all.iter().map(|row| row.state.len()).fold("problem".len(), usize::max);
+    let names = all.iter().map(|row| row.name.len()).max().unwrap_or(0).min(NAME_WIDTH_MAX);
     let indent = format!("{:states$}   {:names$}   ", "", "");
-    for rows in status.rows.chunk_by(|a, b| a.state == b.state) {
-        for ServiceRow { name, state, what, remedy, finding, .. } in rows.iter().take(ROWS_MAX) {
-            let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
-            let _ = writeln!(out, "{:states$}   {:names$}   {}", state.word(), printable(name), printable(what));
-            let _ = writeln!(out, "{indent}{}", on_lines(&remedy, indent.len()));
+    for rows in all.chunk_by(|a, b| a.state == b.state) {
+        for Listed { state, name, what, remedy } in rows.iter().take(ROWS_MAX) {
+            let _ = writeln!(out, "{state:states$}   {:names$}   {}", printable(name), printable(what));
+            let _ = writeln!(out, "{indent}{}", on_lines(remedy, indent.len()));
         }
-        if let Some(next) = rows.get(ROWS_MAX) {
-            let (state, further) = (next.state.word(), rows.len() - ROWS_MAX);
+        if let Some(Listed { state, .. }) = rows.get(ROWS_MAX) {
+            let further = rows.len() - ROWS_MAX;
             let _ = writeln!(out, "{state:states$}   and {further} more: 'gossipctl status --format json' lists all");
         }
     }
     out
 }
 
-fn counts(status: &ServicesStatus) -> String {
-    let listed = status.rows.chunk_by(|a, b| a.state == b.state);
-    let listed = listed.filter_map(|rows| Some((rows.len(), rows.first()?.state.word())));
-    let all = [(status.as_wanted, "as wanted")].into_iter().chain(listed);
-    let all = all.chain([(status.not_judged, "not judged yet"), (status.exempt, "exempt")]);
+fn counts(report: &ServicesReport, listed: &[Listed<'_>]) -> String {
+    let listed = listed.chunk_by(|a, b| a.state == b.state).filter_map(|rows| Some((rows.len(), rows.first()?.state)));
+    let all = [(report.as_wanted, "as wanted")].into_iter().chain(listed).chain([
+        (in_state(report, RegisteredState::Degraded).count(), "degraded"),
+        (in_state(report, RegisteredState::Drained).count(), "drained"),
+        (report.not_judged, "not judged yet"),
+        (report.exempt, "exempt"),
+    ]);
     all.filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}")).collect::<Vec<_>>().join(", ")
 }

@@ -54,7 +54,10 @@ pub use self::network::{
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;
-pub use self::services::{ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus};
+pub use self::services::{
+    GoneService, RegisteredService, RegisteredState, ServiceRow, ServiceState, ServicesReport, ServicesStatus,
+    VolumeTrouble, VolumesStatus,
+};
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
     LeaderLine, LeaderRequest, REGISTERS_AT_ONCE_MAX, RegisterChange, RegisterRequest, RegisterResponse,

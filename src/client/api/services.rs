@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{FindingCode, Severity};
+use crate::record::NodeId;
 
-/// Response of `GET /v1/status/services`: the services of containers, as the services agent of this manager judges them, and on each
-/// node the other services that have failing checks and no usable endpoint.
+/// The part of a [`ServicesReport`] that counts in the exit code of `gossipctl status --services`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ServicesStatus {
@@ -19,6 +19,124 @@ pub struct ServicesStatus {
     pub not_judged: usize,
     /// The other services, the worst first. A service can have a row about its tasks, and a row about its update.
     pub rows: Vec<ServiceRow>,
+}
+
+/// Response of `GET /v1/status/services`: the services of containers, as the services agent of this manager judges them, and on each
+/// node the services that endpoints register.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = ServicesStatus))]
+#[non_exhaustive]
+pub struct ServicesReport {
+    /// Why this node cannot judge all services. The other fields have no services of containers then. `null`: it can.
+    pub unknown: Option<String>,
+    /// Number of services of containers that run as wanted.
+    pub as_wanted: usize,
+    /// Number of services of containers that a label exempts.
+    pub exempt: usize,
+    /// Number of services that this node has not watched for long enough, or whose specs its agent cannot read.
+    pub not_judged: usize,
+    /// The other services, the worst first. A service can have a row about its tasks, and a row about its update.
+    pub rows: Vec<ServiceRow>,
+    /// Registered services whose last endpoint has ended while it was in use, within the last day. The latest comes first.
+    #[serde(default)]
+    pub gone: Vec<GoneService>,
+    /// All other registered services, by name. `null`: this node is isolated, has not synced, or is in no cluster.
+    #[serde(default)]
+    pub registered: Option<Vec<RegisteredService>>,
+}
+
+impl From<ServicesStatus> for ServicesReport {
+    fn from(ServicesStatus { unknown, as_wanted, exempt, not_judged, rows }: ServicesStatus) -> Self {
+        Self { unknown, as_wanted, exempt, not_judged, rows, gone: Vec::new(), registered: None }
+    }
+}
+
+impl From<ServicesReport> for ServicesStatus {
+    fn from(report: ServicesReport) -> Self {
+        let ServicesReport { unknown, as_wanted, exempt, not_judged, rows, gone: _, registered: _ } = report;
+        Self { unknown, as_wanted, exempt, not_judged, rows }
+    }
+}
+
+/// A registered service whose last endpoint has ended, though it was neither disabled nor drained.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct GoneService {
+    /// Name of the service.
+    pub name: String,
+    /// The node of that endpoint.
+    pub node: NodeId,
+    /// Time since the end, in seconds.
+    pub for_s: u64,
+    /// What has happened.
+    pub what: String,
+    /// What to do next.
+    pub remedy: String,
+}
+
+impl GoneService {
+    /// A service with these fields.
+    pub const fn new(name: String, node: NodeId, for_s: u64, what: String, remedy: String) -> Self {
+        Self { name, node, for_s, what, remedy }
+    }
+}
+
+/// A service with endpoints that are no tasks of the services agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct RegisteredService {
+    /// Name of the service.
+    pub name: String,
+    /// What its endpoints can do together.
+    pub state: RegisteredState,
+    /// Number of endpoints whose check fails.
+    pub failing: usize,
+    /// The nodes of its failed endpoints.
+    pub failed: Vec<NodeId>,
+    /// The drained nodes that have endpoints of it.
+    pub drained: Vec<NodeId>,
+}
+
+impl RegisteredService {
+    /// A service with these fields.
+    pub const fn new(
+        name: String,
+        state: RegisteredState,
+        failing: usize,
+        failed: Vec<NodeId>,
+        drained: Vec<NodeId>,
+    ) -> Self {
+        Self { name, state, failing, failed, drained }
+    }
+}
+
+/// The state of a registered service. An endpoint has *failed* if its check fails, or if its node is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub enum RegisteredState {
+    /// It has usable endpoints, and no failed endpoint.
+    Ready,
+    /// It has usable endpoints, and failed endpoints.
+    Degraded,
+    /// Its best endpoints are on nodes that are suspect, or are going or returning right now.
+    Suspect,
+    /// It has failed endpoints, and no usable endpoint. It has a row, too.
+    Down,
+    /// Its endpoints wait for their first check, or this node has not watched them for long enough.
+    Starting,
+    /// Its endpoints are on drained nodes.
+    Drained,
+    /// It has no usable endpoint, and a label exempts it.
+    Exempt,
+    /// Its endpoints are disabled, or have no address.
+    Disabled,
+    /// A state that this version does not know, from a newer daemon.
+    #[serde(other)]
+    Other,
 }
 
 /// Response of `GET /v1/status/volumes`: all that the finding `volume-trouble` is about. The finding has room for the first four.
@@ -82,7 +200,7 @@ pub struct ServiceRow {
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub enum ServiceState {
-    /// No slot has been served for a minute. Or checks of its endpoints fail, and no endpoint is usable.
+    /// No slot has been served for a minute. Or no endpoint is usable, as checks fail or nodes are down.
     Down,
     /// A slot has not been served for a minute, or its tasks keep failing.
     Short,

@@ -308,6 +308,8 @@ finding_codes! {
     ConfigInvalid = "config-invalid" by "status",
     /// Members stay suspect, because too few other members confirm their failure.
     MembersSuspect = "members-suspect" by "status",
+    /// A registered service of this node accepts connections on loopback only.
+    LoopbackOnly = "loopback-only" by "doctor",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

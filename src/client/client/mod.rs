@@ -147,6 +147,14 @@ impl Client {
         self.get("/v1/status/services").await
     }
 
+    /// The same, with the services that are gone, and the state of each registered service.
+    ///
+    /// # Errors
+    /// As [`Client::services_status`]. A daemon before 0.9.0 leaves the further fields empty.
+    pub async fn services_report(&self) -> Result<crate::api::ServicesReport, ClientError> {
+        self.get("/v1/status/services").await
+    }
+
     /// Returns all troubles of volumes that the services agent of this node knows.
     ///
     /// # Errors

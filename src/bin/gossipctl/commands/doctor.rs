@@ -3,6 +3,7 @@
 //! The daemon tests the network between the nodes. Added here:
 //! - whether `gossipctl` and the daemon have the same version;
 //! - whether programs of this machine resolve the cluster's names;
+//! - whether a registered server of this machine listens on loopback only;
 //! - whether ufw on this machine allows the gossip port. Only root can read its rules.
 
 use std::path::Path;
@@ -13,18 +14,22 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::{milliseconds, or_dash, printable, table};
+use gossipd_core::reserved::TASK_LABEL;
 use tokio::process::Command;
 
-use crate::api::{Diagnosis, Finding, FindingCode, HostCheck, PathStatus, PeerCheck, Severity};
+use crate::api::{Diagnosis, EndpointFilter, Finding, FindingCode, HostCheck, PathStatus, PeerCheck, Severity};
 use crate::client::Client;
 use crate::complete;
 use crate::findings;
+use crate::loopback::{self, Listens};
 use crate::options::wait;
 use crate::output::{Failure, Outcome, json};
 use crate::resolver;
 
 /// Timeout of `ufw status`.
 const UFW_DEADLINE: Duration = Duration::from_secs(10);
+/// Time for all registered servers. Only a firewall that drops packets makes them take long.
+const SERVERS_DEADLINE: Duration = Duration::from_secs(5);
 /// Directories to search for ufw in addition to `PATH`, which may lack the `sbin` directories.
 const UFW_PATH: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 /// Columns of the table of hosts that are not members.
@@ -79,6 +84,9 @@ pub(crate) async fn run(socket: &Path, args: DoctorArgs) -> Result<Outcome, Fail
     if let Some(status) = ufw_status().await {
         diagnosis.findings.extend(firewall_finding(&diagnosis, &status));
     }
+    if nodes.is_empty() {
+        let _ = tokio::time::timeout(SERVERS_DEADLINE, probe_servers(&client, &mut diagnosis.findings)).await;
+    }
     diagnosis.findings.sort_by(|a, b| b.severity.cmp(&a.severity).then(a.code.cmp(&b.code)));
     let out = match format {
         TableFormat::Json => json(&diagnosis)?,
@@ -95,6 +103,22 @@ async fn names(client: &Client, diagnosis: &Diagnosis) -> Option<String> {
     let address = Some(diagnosis.node.advertise_addr?.ip()).filter(|address| !address.is_loopback())?;
     let domain = client.self_info().await.ok()?.dns_domain?;
     Some(resolver::describe(&domain, address).await)
+}
+
+/// Adds a finding for each enabled endpoint of this node whose server listens on loopback only.
+async fn probe_servers(client: &Client, findings: &mut Vec<Finding>) {
+    let filter = EndpointFilter {
+        node: Some("self".to_owned()),
+        state: Some("enabled".to_owned()),
+        ..EndpointFilter::default()
+    };
+    // A node in no cluster has no list.
+    let endpoints = client.endpoints(&filter).await.map(|listed| listed.endpoints).unwrap_or_default();
+    for endpoint in endpoints.iter().filter(|endpoint| !endpoint.labels.contains_key(TASK_LABEL)) {
+        if let Listens::OnLoopbackOnly(finding) = loopback::probe(endpoint).await {
+            findings.push(finding);
+        }
+    }
 }
 
 /// Output of `ufw status verbose`. `None` if ufw is not installed, or the user is not root.

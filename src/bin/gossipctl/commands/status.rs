@@ -10,15 +10,18 @@ use gossipd_core::reserved::TASK_LABEL;
 use serde::Serialize;
 
 use crate::api::{
-    ClusterStatus, EndpointFilter, FindingCode, NodeCounts, ProfileStatus, ServicesStatus, StatusReport, Upgrade,
-    VolumeTrouble,
+    ClusterStatus, Degraded, EndpointFilter, FindingCode, Member, MemberFilter, NodeCounts, ProfileStatus,
+    ServicesReport, ServicesStatus, StatusReport, Upgrade, VolumeTrouble,
 };
 use crate::client::Client;
+use crate::names::first_names;
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
+use crate::record::{Availability, Status};
 use crate::{findings, services};
 
-const DISABLED_NAMED_MAX: usize = 10;
+/// Names in one line, at most.
+const NAMED_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,11 +52,40 @@ struct Whole<'a> {
     #[serde(flatten)]
     report: &'a StatusReport,
     #[serde(skip_serializing_if = "Option::is_none")]
-    services: Option<&'a ServicesStatus>,
+    services: Option<&'a ServicesReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     profile: Option<&'a ProfileStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     volume_troubles: Option<Vec<VolumeTrouble>>,
+    #[serde(flatten)]
+    noted: &'a Noted,
+}
+
+/// The names of members that an operator should know of, though they are no finding.
+#[derive(Debug, Default, Serialize)]
+struct Noted {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    drained_nodes: Vec<String>,
+    /// Other members that this node reaches over TCP only.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    udp_blocked_nodes: Vec<String>,
+}
+
+impl Noted {
+    async fn ask(client: &Client) -> Self {
+        // A node in no cluster has no list.
+        let members = client.members(&MemberFilter::default()).await.map(|listed| listed.members).unwrap_or_default();
+        let names = |fits: fn(&Member) -> bool| {
+            let fitting = members.iter().filter(|member| member.status != Status::Left && fits(member));
+            fitting.map(|member| member.hostname.clone().unwrap_or_else(|| member.id.to_string())).collect()
+        };
+        Self {
+            drained_nodes: names(|member| member.availability == Some(Availability::Drain)),
+            udp_blocked_nodes: names(|member| {
+                !member.is_self && member.status.is_up() && member.degraded.contains(&Degraded::UdpBlocked)
+            }),
+        }
+    }
 }
 
 /// Runs `status`.
@@ -63,21 +95,28 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
     let services = services::ask(&client, args.services).await;
     // A daemon of an earlier version does not tell.
     let profile = client.profile().await.ok();
+    let noted = Noted::ask(&client).await;
     let out = match args.format {
         TextFormat::Json => {
             let has_troubles = report.findings.iter().any(|finding| finding.code == FindingCode::VolumeTrouble);
             let volumes = if has_troubles { client.volumes_status().await.ok() } else { None };
             let volume_troubles = volumes.and_then(|status| status.volume_troubles);
-            json(&Whole { report: &report, services: services.as_ref(), profile: profile.as_ref(), volume_troubles })?
+            json(&Whole {
+                report: &report,
+                services: services.as_ref(),
+                profile: profile.as_ref(),
+                volume_troubles,
+                noted: &noted,
+            })?
         }
         TextFormat::Text => {
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
             let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
             let section = services.as_ref().map(|status| services::section(status, !report.findings.is_empty()));
-            text(&report, is_locked, profile.as_ref(), &disabled(&client).await) + &section.unwrap_or_default()
+            text(&report, is_locked, profile.as_ref(), &disabled(&client).await, &noted) + &section.unwrap_or_default()
         }
     };
-    let counted = services.filter(|_| args.services).and_then(|status| status.severity());
+    let counted = services.filter(|_| args.services).and_then(|report| ServicesStatus::from(report).severity());
     let findings_exit = findings::exit_for(report.findings.iter().map(|finding| finding.severity).chain(counted));
     Ok(Outcome { out, findings_exit, ..Outcome::default() })
 }
@@ -95,14 +134,20 @@ async fn disabled(client: &Client) -> Vec<String> {
     let mut names: Vec<_> =
         endpoints.into_iter().map(|endpoint| endpoint.task.unwrap_or_else(|| endpoint.id.to_string())).collect();
     names.sort();
-    if names.len() > DISABLED_NAMED_MAX {
-        let further = names.split_off(DISABLED_NAMED_MAX).len();
+    if names.len() > NAMED_MAX {
+        let further = names.split_off(NAMED_MAX).len();
         names.push(format!("and {further} more"));
     }
     names
 }
 
-fn text(report: &StatusReport, is_locked: bool, profile: Option<&ProfileStatus>, disabled: &[String]) -> String {
+fn text(
+    report: &StatusReport,
+    is_locked: bool,
+    profile: Option<&ProfileStatus>,
+    disabled: &[String],
+    noted: &Noted,
+) -> String {
     let StatusReport { id, hostname, version, state: _, cluster, findings } = report;
     let mut out = String::new();
     let mut line = |name: &str, value: &str| out.push_str(&format!("{name:12}{}\n", printable(value)));
@@ -126,6 +171,16 @@ fn text(report: &StatusReport, is_locked: bool, profile: Option<&ProfileStatus>,
             "Profile:",
             &format!("{name}, as the configuration sets {key} and no profile (the default is \"patient\")"),
         );
+    }
+    if !noted.drained_nodes.is_empty() {
+        let count = noted.drained_nodes.len();
+        let names = first_names(&noted.drained_nodes, NAMED_MAX);
+        let noun = if count == 1 { "node" } else { "nodes" };
+        line("Drained:", &format!("{count} {noun}: {names} (until 'gossipctl node activate NODE')"));
+    }
+    if !noted.udp_blocked_nodes.is_empty() {
+        let names = first_names(&noted.udp_blocked_nodes, NAMED_MAX);
+        line("TCP only:", &format!("{names} (udp-blocked; 'gossipctl doctor' finds the cause)"));
     }
     if !disabled.is_empty() {
         line("Disabled:", &format!("{} (until 'gossipctl endpoint enable NAME')", disabled.join(", ")));
@@ -165,7 +220,7 @@ mod tests {
 
     #[test]
     fn status_of_a_healthy_cluster() {
-        insta::assert_snapshot!(text(&report(), false, None, &[]), @"
+        insta::assert_snapshot!(text(&report(), false, None, &[], &Noted::default()), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -181,7 +236,8 @@ mod tests {
         let mut report = report();
         report.cluster.as_mut().unwrap().upgrade = Some(Upgrade { version: "0.2.0".to_owned(), nodes: 3, total: 5 });
         assert!(
-            text(&report, false, None, &[]).contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n")
+            text(&report, false, None, &[], &Noted::default())
+                .contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n")
         );
     }
 
@@ -194,7 +250,7 @@ mod tests {
         ]))
         .unwrap();
         report.cluster.as_mut().unwrap().nodes.down = 1;
-        insta::assert_snapshot!(text(&report, false, None, &[]), @"
+        insta::assert_snapshot!(text(&report, false, None, &[], &Noted::default()), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -218,7 +274,7 @@ mod tests {
             "what": "this node is in no cluster", "remedy": "run 'gossipctl init'",
         }]);
         let report = StatusReport { cluster: None, findings: serde_json::from_value(findings).unwrap(), ..report() };
-        insta::assert_snapshot!(text(&report, false, None, &[]), @"
+        insta::assert_snapshot!(text(&report, false, None, &[], &Noted::default()), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Cluster:    none
         Findings:   0 problems, 1 warning

@@ -5,7 +5,8 @@
 //! - It runs the check command periodically, with the rights of the user who has started gossipctl, and reports the
 //!   results to the daemon.
 //! - It runs the command, and removes the endpoint when the command ends. At SIGTERM or SIGINT, it first disables the
-//!   endpoint on all nodes, and then stops the command. So no client is sent to a service that is stopping.
+//!   endpoint on all nodes, and then stops the command. So no client is sent to a service that is stopping, and no
+//!   node lists the service as gone.
 //! - If the daemon restarts, it renews the lease. The endpoint keeps its state.
 
 use std::cell::Cell;
@@ -22,7 +23,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::check_agents;
 use crate::api::{
@@ -30,6 +31,7 @@ use crate::api::{
     CheckSettings, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse, LeaseRequest, Port, Streak,
 };
 use crate::client::{Client, ClientError, EndpointAction};
+use crate::loopback::{self, Listens};
 use crate::names::unconfirmed;
 use crate::options::{TrafficArgs, WaitArgs, address, duration, key_value, published_port};
 use crate::output::{Exit, Failure, Outcome, warn};
@@ -41,6 +43,12 @@ use crate::shell;
 const DISABLE_DEADLINE: Duration = Duration::from_secs(2);
 /// Pause before a lost lease is taken again.
 const LEASE_PAUSE: Duration = Duration::from_millis(500);
+/// How long a signal to gossipctl may be noticed after the end of the command that has got it, too.
+const SIGNAL_DELAY: Duration = Duration::from_millis(20);
+/// Pause between two looks at where a server listens.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// A server without a check has so many looks to begin to listen.
+const PROBES_MAX: u32 = 60;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -193,6 +201,11 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         }
         let mut outcome =
             Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
+        for endpoint in &endpoints {
+            if let Listens::OnLoopbackOnly(finding) = loopback::probe(endpoint).await {
+                outcome.warnings.push(format!("{}; {}", finding.what, finding.remedy));
+            }
+        }
         outcome.failures.extend(unconfirmed(&client, service, &seen.unconfirmed).await);
         return Ok(outcome);
     }
@@ -239,15 +252,24 @@ async fn hold(
     let id = &Cell::new(id);
     let keep = keep_lease(client, &request, lease, id);
     let checks = async {
-        match &check {
-            Some(check) => check.repeat(client, id).await,
-            None => pending().await,
-        }
+        let repeated = async {
+            match &check {
+                Some(check) => check.repeat(client, id).await,
+                None => pending().await,
+            }
+        };
+        tokio::join!(repeated, warn_of_loopback(client, id));
     };
     let ended = async {
         match &mut child {
             Some(child) => child.wait().await,
             None => pending().await,
+        }
+    };
+    let mut signalled = async || {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
         }
     };
     let status = tokio::select! {
@@ -257,12 +279,17 @@ async fn hold(
             warn(&lost);
             None
         }
-        _ = terminate.recv() => None,
-        _ = interrupt.recv() => None,
+        () = signalled() => None,
     };
+    // systemd and Ctrl-C send their signal to the command, too, which may end first.
+    if status.is_none() || timeout(SIGNAL_DELAY, signalled()).await.is_ok() {
+        // If the daemon does not answer, the command stops all the same.
+        let _ =
+            client.change_endpoint(&id.get().to_string(), None, EndpointAction::Disable, Some(DISABLE_DEADLINE)).await;
+    }
     let status = match (status, child) {
         (Some(status), _) => status,
-        (None, Some(child)) => stop(client, id.get(), child).await,
+        (None, Some(child)) => stop(child).await,
         (None, None) => Ok(ExitStatus::default()),
     };
     remove(client, id.get()).await;
@@ -278,10 +305,24 @@ fn start(command: &[OsString]) -> Result<Option<Child>, Failure> {
     child.map(Some).map_err(|error| Failure::new(Exit::Failed, format!("cannot run {}: {error}", program.display())))
 }
 
-/// Disables the endpoint on all nodes, then stops the command.
-async fn stop(client: &Client, id: EndpointId, mut child: Child) -> std::io::Result<ExitStatus> {
-    // If the daemon does not answer, the command stops all the same.
-    let _ = client.change_endpoint(&id.to_string(), None, EndpointAction::Disable, Some(DISABLE_DEADLINE)).await;
+/// Once the endpoint is enabled, warns if its server listens on loopback only.
+async fn warn_of_loopback(client: &Client, id: &Cell<EndpointId>) {
+    let mut probes = 0;
+    while probes < PROBES_MAX {
+        sleep(PROBE_PAUSE).await;
+        let Ok(endpoint) = client.endpoint(&id.get().to_string(), None).await else { continue };
+        if endpoint.state != EndpointState::Enabled {
+            continue;
+        }
+        match loopback::probe(&endpoint).await {
+            Listens::AsRegistered => return,
+            Listens::NotYet => probes += 1,
+            Listens::OnLoopbackOnly(finding) => return warn(&format!("{}; {}", finding.what, finding.remedy)),
+        }
+    }
+}
+
+async fn stop(mut child: Child) -> std::io::Result<ExitStatus> {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }

@@ -1,5 +1,6 @@
 //! `gossipctl endpoint ls`: lists the endpoints in the networks that this node is attached to.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Args;
@@ -13,6 +14,7 @@ use crate::names::Names;
 use crate::options::ListArgs;
 use crate::output::{Failure, Outcome, isolation_warning};
 use crate::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
+use crate::record::{Availability, NodeId};
 
 /// Arguments of `endpoint ls`.
 #[derive(Debug, Args)]
@@ -76,7 +78,9 @@ pub(crate) async fn run(socket: &Path, args: LsArgs) -> Result<Outcome, Failure>
         Some(text) => text,
         None => {
             let members = client.members(&Default::default()).await?.members;
-            endpoints_table(&endpoints, &Names::new(members, &client.networks().await?.networks))
+            let drained = members.iter().filter(|member| member.availability == Some(Availability::Drain));
+            let drained = drained.map(|member| member.id).collect();
+            endpoints_table(&endpoints, &Names::new(members, &client.networks().await?.networks), &drained)
         }
     };
     Ok(Outcome { out, warnings, ..Outcome::default() })
@@ -96,13 +100,17 @@ fn unattached_warning(networks: &[Network]) -> Option<String> {
     ))
 }
 
-fn endpoints_table(endpoints: &[Endpoint], names: &Names) -> String {
+fn endpoints_table(endpoints: &[Endpoint], names: &Names, drained: &BTreeSet<NodeId>) -> String {
     let port = |Port { protocol, published, target, mode }: &Port| {
         let host = if *mode == PublishMode::Host { " (host)" } else { "" };
         format!("{published}->{target}/{protocol}{host}")
     };
+    let why = |endpoint: &Endpoint| {
+        let drain = drained.contains(&endpoint.node).then_some("its node is drained");
+        Vec::from_iter(drain.into_iter().chain(why_unhealthy(endpoint))).join("; ")
+    };
     // The last column exists only if it has something to say.
-    let has_reasons = endpoints.iter().any(|endpoint| why_unhealthy(endpoint).is_some());
+    let has_reasons = endpoints.iter().any(|endpoint| !why(endpoint).is_empty());
     let rows = endpoints.iter().map(|endpoint| {
         let down = if endpoint.owner_down_since.is_some() { " (node down)" } else { "" };
         let mut row = vec![
@@ -115,7 +123,7 @@ fn endpoints_table(endpoints: &[Endpoint], names: &Names) -> String {
             endpoint.addresses.join(", "),
             endpoint.ports.iter().map(port).collect::<Vec<_>>().join(", "),
         ];
-        row.extend(has_reasons.then(|| printable(why_unhealthy(endpoint).unwrap_or_default())));
+        row.extend(has_reasons.then(|| printable(&why(endpoint))));
         row
     });
     let mut header = vec!["ENDPOINT ID", "NETWORK", "SERVICE", "TASK", "NODE", "STATE", "ADDRESSES", "PORTS"];

@@ -11,14 +11,16 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 use tokio::time::sleep;
 
-use crate::api::{Endpoint, EndpointFilter, ManagerStatus, Member, STAYS_LABEL, UpdateRequest};
+use crate::api::{
+    Endpoint, EndpointFilter, ManagerStatus, Member, RegisteredService, RegisteredState, STAYS_LABEL, UpdateRequest,
+};
 use crate::client::{Client, ClientError};
 use crate::commands::ca;
-use crate::complete;
-use crate::names::{node_names, unconfirmed};
+use crate::names::{first_names, node_names, unconfirmed};
 use crate::options::{availability, reject_duration_as_name, role, wait};
 use crate::output::{Exit, Failure, Outcome};
-use crate::record::{Availability, Role, Status};
+use crate::record::{Availability, NodeId, Role, Status};
+use crate::{complete, services};
 
 /// How long promoted nodes may take to become managers. They need about 0.3 s, and retry after 10 s.
 const PROMOTION_DEADLINE: Duration = Duration::from_secs(15);
@@ -27,7 +29,7 @@ const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Poll interval while waiting until a node is empty.
 const EMPTY_INTERVAL: Duration = Duration::from_millis(200);
-/// Endpoints that an error names.
+/// Endpoints that an error names, and services that a warning names.
 const ENDPOINTS_NAMED_MAX: usize = 10;
 
 const UPDATE_EXAMPLES: &str = "\
@@ -212,6 +214,7 @@ async fn update_nodes(
     let client = Client::connect(socket).await?;
     let mut outcome = Outcome::default();
     let mut promoted = Vec::new();
+    let mut drained = Vec::new();
     let mut is_known_everywhere = true;
     for node in nodes {
         match client.update_member(node, &request, wait).await {
@@ -224,11 +227,13 @@ async fn update_nodes(
                 }
                 outcome.failures.extend(unconfirmed(&client, node, &answer.unconfirmed).await);
                 is_known_everywhere &= answer.unconfirmed.is_empty();
+                drained.extend((request.availability == Some(Availability::Drain)).then_some(answer.member.id));
                 promoted.extend((request.role == Some(Role::Manager)).then_some((node, answer.member)));
             }
             Err(error) => outcome.record(error)?,
         }
     }
+    outcome.warnings.extend(unserved_warning(&client, &drained).await);
     if let Some(limit) = *wait_applied
         && is_known_everywhere
         && !outcome.out.is_empty()
@@ -253,6 +258,24 @@ async fn update_nodes(
         }
     }
     Ok(outcome)
+}
+
+/// Names the registered services whose last endpoints are on these drained nodes. No scheduler moves them.
+async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String> {
+    if drained.is_empty() {
+        return None;
+    }
+    // The drain itself has succeeded, also if this question fails.
+    let report = client.services_report().await.ok()?;
+    let is_concerned = |service: &&RegisteredService| service.drained.iter().any(|node| drained.contains(node));
+    let unserved = [RegisteredState::Drained, RegisteredState::Down].map(|state| services::in_state(&report, state));
+    let names: Vec<_> = unserved.into_iter().flatten().filter(is_concerned).map(|service| &service.name).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "these services have no usable endpoint during the drain: {}; register them on another node, or end the drain with 'gossipctl node activate NODE'",
+            first_names(&names, ENDPOINTS_NAMED_MAX)
+        )
+    })
 }
 
 /// Waits for the programs that confirm changes. Returns the error if some of them are late.

@@ -1,0 +1,35 @@
+//! The content of `outages.json`: services that are down or gone, of which no endpoint table tells after a restart.
+//!
+//! `symptoms::services` limits both lists. Versions before 0.9.0 ignore the file, so it can be outdated, or of a former membership.
+
+use gossipd_core::record::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// See the module.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Outages {
+    pub down: Vec<StoredDown>,
+    pub gone: Vec<StoredGone>,
+}
+
+/// The endpoints of a service on a node that is down.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredDown {
+    pub service: String,
+    pub node: NodeId,
+    pub endpoints: u16,
+    /// Since when the node is down, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+}
+
+/// The end of the last endpoint of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredGone {
+    pub service: String,
+    pub node: NodeId,
+    /// The node may be forgotten before the service is.
+    pub host: String,
+    /// In milliseconds since the Unix epoch.
+    pub at_ms: u64,
+}
