@@ -88,7 +88,7 @@ test("the page of a large cluster", async context => {
 
   await context.test("a phone shows ten nodes at once, and its targets are large", async () => {
     const phone = await open(browser, url, faults, { viewport: PHONE, hasTouch: true, isMobile: true });
-    await phone.getByText("Nothing is wrong").waitFor();
+    await phone.getByText("sees no problem").waitFor();
     await phone.locator("#events").getByText("are down").waitFor();
     const boxes = selector => phone.locator(selector).evaluateAll(all => all.map(one => one.getBoundingClientRect().toJSON()).filter(box => box.height));
     assert.ok((await boxes("#nodes tbody tr")).filter(box => box.bottom <= PHONE.height).length >= 10);

@@ -109,10 +109,12 @@ test("the page tells a night with a crash, a failing check and a drain", async c
   const names = list => page.locator(`#${list} td.name > a`).allInnerTexts();
 
   await context.test("the overview says what is broken, since when, and what has changed before", async () => {
+    // The daemon has restarted, and watches the failing check for a minute before it judges.
+    await page.locator("#troubles li").first().getByText("HTTP status 500").waitFor();
     await page.locator("#troubles li").first().getByText("before").waitFor();
     await page.locator("#troubles").getByText("an address is in use twice").waitFor();
     const first = (await page.locator("#troubles li").first().innerText()).replace(/\s+/g, " ");
-    assert.match(first, /^Problem Service db is down for \d+ min since .* No usable endpoint. node6: HTTP status 500.* 6 min before: node5 is drained · by node1 · kernel update/);
+    assert.match(first, /^Problem Service db is down for \d+ min since .* 0 of 1 endpoints are usable; unhealthy on node6 for .*: HTTP status 500.* 6 min before: node5 is drained · by node1 · kernel update/);
     assert.match(await page.locator("#troubles").innerText(), /Node node4 is down[^]*With endpoints of web/);
     assert.deepEqual((await names("nodes")).slice(0, 2), ["node4", "node5"]);
     assert.deepEqual(await names("services"), ["db", "web", "cache"]);
@@ -180,7 +182,7 @@ test("the page tells a night with a crash, a failing check and a drain", async c
     await setStatusOfDb(200);
     await cluster.act("node4", "start");
     await cluster.ctl("node2", "endpoint", "rm", "router");
-    await page.getByText("Nothing is wrong").waitFor();
+    await page.getByText("sees no problem").waitFor();
     await screenshots(page, "calm-wide");
   });
   assert.deepEqual(faults, []);

@@ -74,7 +74,7 @@ fn page_shows_troubles_and_failed_nodes_first_and_keeps_the_focus() {
     page.wait_until_live(5);
     page.browser.wait_until(&format!("{NAMES} === 'node1 node2 node3 node10 node20'"));
     // A busy host can have findings of its own.
-    page.browser.wait_until("/^(Nothing is wrong|\\d warnings?)$/.test($('troubles-title').innerText)");
+    page.browser.wait_until("/^(node1 sees no problem|\\d warnings?)$/.test($('troubles-title').innerText)");
     assert_eq!(page.browser.eval("$('troubles').querySelector('ul').ariaLive"), "polite");
 
     // The row with the focus moves, and another one appears above it.
@@ -122,6 +122,41 @@ fn page_names_a_service_that_is_down() {
 
 #[test]
 #[ignore = "needs chromium"]
+fn page_names_a_service_that_is_drained_gone_or_on_a_node_that_is_down() {
+    if !has_programs(&["chromium"]) {
+        return;
+    }
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c", "d"]);
+    for (place, service) in [(1, "queue"), (2, "ledger"), (3, "mail"), (3, "web"), (0, "web")] {
+        nodes[place].ctl(&["endpoint", "add", service, "--port", "80", "--wait"]).ok();
+    }
+    let mut page = Page::of(&nodes[0]);
+    let shows =
+        |page: &mut Page, pattern: &str| page.browser.wait_until(&format!("/{pattern}/.test($('troubles').innerText)"));
+    page.browser.wait_until("$('services').querySelector('.counts').innerText === '4 ready'");
+    page.browser.wait_until("$('zone').innerText.includes(Intl.DateTimeFormat().resolvedOptions().timeZone)");
+    page.browser.wait_until("document.querySelector('.spans [aria-current]').innerText !== '24 h'");
+
+    page.click("Drain d");
+    assert_eq!(page.browser.eval("$('drain-services').innerText"), "No usable endpoint is left for: mail");
+    page.click("Drain");
+    shows(&mut page, "Service mail is drained[^]*because of the drain of d");
+
+    nodes[1].ctl(&["endpoint", "rm", "queue"]).ok();
+    shows(&mut page, "Warning\\s+Service queue is gone[^]*its last endpoint has ended on b");
+
+    nodes[2].kill();
+    let is_down = "Problem\\s+Service ledger is down[^]*node c has been down for";
+    shows(&mut page, is_down);
+    for place in [0, 1, 3] {
+        nodes[place].terminate_and_restart();
+    }
+    let mut page = Page::of(&nodes[0]);
+    shows(&mut page, &format!("{is_down}[^]*Service queue is gone"));
+}
+
+#[test]
+#[ignore = "needs chromium"]
 fn page_drains_with_a_reason_and_undoes_it() {
     if !has_programs(&["chromium"]) {
         return;
@@ -151,11 +186,14 @@ fn page_drains_with_a_reason_and_undoes_it() {
 
     let mut page = Page::of(&nodes[1]);
     page.wait_until_live(2);
+    let buttons = "[...$('nodes').querySelectorAll('.buttons button')].map(button => button.ariaLabel).join()";
+    page.browser.wait_until(&format!("{buttons} === 'Drain node2,Pause node2'"));
     page.click("Drain node2");
     assert_eq!(page.browser.eval("$('drain-undo').innerText"), "Only a manager can undo this.");
     page.click("Drain");
     page.browser
         .wait_until("$('notice').innerText.trim().replace(/\\s+/g, ' ') === 'node2 is now set to drain. Close'");
+    page.browser.wait_until(&format!("{buttons} === ''"));
     assert_eq!(nodes[1].ctl(&["leave"]).code, 0);
     page.browser.wait_until("/Problem\\s+The lists below get no changes.\\s+This page shows .*\\s+Warning\\s+this node is in no cluster\\n/i.test($('troubles').innerText)");
 }

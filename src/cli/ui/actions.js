@@ -2,12 +2,15 @@
 
 /** @import { Member } from "./types.js" */
 import { messageOf, now, request } from "./api.js";
-import { byId, h, plain, render } from "./dom.js";
+import { byId, h, plain, quote, render } from "./dom.js";
+import { inState, readModel } from "./model.js";
+import { listOf } from "./parts.js";
 import { pollSoon, polled } from "./polls.js";
 import { cluster } from "./stream.js";
 
 // A later verdict is not the result of the click.
 const DETECTION_MS_MAX = 30_000;
+const SERVICES_NAMED_MAX = 10;
 
 const dialog = /** @type {HTMLDialogElement} */ (byId("drain"));
 const reasonInput = /** @type {HTMLInputElement} */ (byId("reason"));
@@ -45,7 +48,20 @@ function say(text, undo = null) {
 const nameOf = member => member.hostname ?? member.id;
 
 // A worker may pause or drain itself, and only a manager makes it active again.
-const isOfManager = () => cluster.members.get(cluster.node)?.role === "manager";
+// A manager that is locked has no status as a manager.
+const isOfManager = () => Boolean(cluster.members.get(cluster.node)?.manager_status);
+
+/**
+ * The registered services whose only usable endpoints are on this node. No scheduler moves them.
+ * @param {Member} member
+ */
+function onlyServedBy(member) {
+  const registered = readModel().services.filter(service => service.registered);
+  return registered.filter(({ instances }) => {
+    const usable = inState(instances, "usable", "suspect");
+    return usable.length > 0 && usable.every(({ endpoint }) => endpoint.node === member.id && endpoint.labels["gossipd.monitor"] !== "false");
+  });
+}
 
 /**
  * @param {Member} member
@@ -66,6 +82,8 @@ async function setAvailability(member, availability, reason = "") {
 function askToDrain(member) {
   byId("drain-title").textContent = plain(`Drain ${nameOf(member)}?`);
   byId("drain-undo").textContent = isOfManager() ? "You can undo this." : "Only a manager can undo this.";
+  const unserved = onlyServedBy(member);
+  render(byId("drain-services"), unserved.length > 0 && [h("strong", {}, "No usable endpoint is left for: "), ...listOf(unserved, service => quote(service.name), SERVICES_NAMED_MAX)]);
   byId("drain-cancel").onclick = () => dialog.close("");
   reasonInput.value = "";
   dialog.returnValue = "";
@@ -95,7 +113,8 @@ export function buttonsOf(member) {
   const { availability, status } = member;
   const name = nameOf(member);
   const process = polled.processes.get(name);
-  const isSettable = Boolean(availability) && status !== "left";
+  const isSettable = Boolean(availability) && status !== "left" && (isOfManager() || member.id === cluster.node);
+  const mayActivate = isSettable && isOfManager();
   /**
    * A button keeps its key when its word changes, and so it keeps the focus.
    * @param {string} key
@@ -105,8 +124,9 @@ export function buttonsOf(member) {
   const button = (key, word, onclick) => h("button", { key, onclick, "aria-label": `${word} ${name}` }, word);
   const activate = () => setAvailability(member, "active");
   return h("div.buttons", {},
-    isSettable && (availability === "drain" ? button("drain", "Activate", activate) : button("drain", "Drain", () => askToDrain(member))),
-    isSettable && availability === "pause" && button("pause", "Activate", activate),
+    isSettable && availability !== "drain" && button("drain", "Drain", () => askToDrain(member)),
+    mayActivate && availability === "drain" && button("drain", "Activate", activate),
+    mayActivate && availability === "pause" && button("pause", "Activate", activate),
     isSettable && availability === "active" && button("pause", "Pause", () => setAvailability(member, "pause")),
     process === "ended" && button("run", "Start", () => control(name, "start")),
     process && process !== "ended" && button("run", "Kill", () => control(name, "kill")),

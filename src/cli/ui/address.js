@@ -10,7 +10,8 @@ export const SPANS = [
   { word: "5m", title: "5 min", ms: 300_000, tickMs: 60_000 },
 ];
 // The cluster of `gossipd dev` has only just begun.
-const DEFAULT_SPAN = SPANS[isDev ? 2 : 0];
+let defaultSpan = SPANS[isDev ? 2 : 0];
+let isFitted = false;
 
 /**
  * @typedef {object} Place
@@ -18,7 +19,7 @@ const DEFAULT_SPAN = SPANS[isDev ? 2 : 0];
  * @property {string} name Of the node, service or network.
  * @property {string} state The list has only the objects in this state.
  * @property {number | null} at The moment whose events are shown.
- * @property {typeof DEFAULT_SPAN} span
+ * @property {typeof SPANS[number]} span
  */
 
 /** @returns {Place} */
@@ -31,12 +32,24 @@ function read() {
     name: params.get(view) ?? "",
     state: params.get("state") ?? "",
     at: at > 0 && at < Date.UTC(9999) ? at : null,
-    span: SPANS.find(span => span.word === params.get("span")) ?? DEFAULT_SPAN,
+    span: SPANS.find(span => span.word === params.get("span")) ?? defaultSpan,
   };
 }
 
 export let place = read();
 addEventListener("hashchange", () => { place = read(); });
+
+/**
+ * Chooses the shortest span that covers the history, unless the address names a span. Only the first call counts, so that no strip changes
+ * its scale under the reader.
+ * @param {number} historyMs
+ */
+export function fitSpan(historyMs) {
+  if (isFitted) return;
+  isFitted = true;
+  defaultSpan = SPANS.filter(span => span.ms >= historyMs).at(-1) ?? SPANS[0];
+  place = read();
+}
 
 /**
  * The address of another place. The span stays.
@@ -46,7 +59,7 @@ export function href({ view = "overview", name, state, at, span = place.span }) 
   const parts = [
     name ? `${view}=${encodeURIComponent(name)}` : view,
     state && `state=${encodeURIComponent(state)}`,
-    span !== DEFAULT_SPAN && `span=${span.word}`,
+    span !== defaultSpan && `span=${span.word}`,
     at && `at=${new Date(at).toISOString()}`,
   ];
   return `#${parts.filter(Boolean).join("&")}`;

@@ -1,6 +1,7 @@
 // What has happened in the last day: the daemon's history, and the changes that the stream has brought since it was read.
 
 /** @import { Entry, Line } from "./types.js" */
+import { fitSpan } from "./address.js";
 import { messageOf, now, request, statusOf } from "./api.js";
 import { stepsOf } from "./changes.js";
 
@@ -94,6 +95,7 @@ export async function reload() {
     log.error = messageOf(error);
   }
   rebuild();
+  if (recorded) fitSpan(now() - log.nodesFrom);
 }
 
 /**

@@ -4,7 +4,7 @@
 //!
 //! Any web page that the user visits can send requests to a loopback address. So every request needs
 //! - the token from the printed address, in the query of the page, in the paths of its files, and as `Authorization: Bearer` elsewhere;
-//! - the expected `Host` header: a foreign name that resolves to this address (DNS rebinding) is refused.
+//! - this address or loopback in the `Host` header: a foreign name that resolves to this address (DNS rebinding) is refused.
 //!
 //! The proxy forwards only the requests that the page makes ([`is_allowed`]). The daemon applies its own rules to them,
 //! as to any request of the user who runs the program.
@@ -197,8 +197,7 @@ impl Ui {
 
     fn is_known_host(&self, host: Option<&HeaderValue>) -> bool {
         let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-        host == self.addr.to_string()
-            || (self.addr.ip().is_loopback() && host == format!("localhost:{}", self.addr.port()))
+        host == self.addr.to_string() || is_loopback(host)
     }
 
     /// Compares in constant time.
@@ -274,6 +273,12 @@ impl Ui {
     }
 }
 
+/// Whether a `Host` header names loopback, with any port: a tunnel of SSH can begin at another port than it ends at.
+fn is_loopback(host: &str) -> bool {
+    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    ["localhost", "127.0.0.1", "[::1]"].contains(&name)
+}
+
 /// Whether the page makes this request: it reads the state, and changes the availability of nodes.
 fn is_allowed(method: &Method, path: &str) -> bool {
     match *method {
@@ -320,6 +325,16 @@ mod tests {
                     "{name}: {import}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn loopback_is_known_with_any_port_and_a_foreign_name_is_not() {
+        for host in ["localhost:8000", "127.0.0.1:17947", "[::1]:1", "localhost", "[::1]"] {
+            assert!(is_loopback(host), "{host}");
+        }
+        for host in ["", "example.org:7947", "localhost.example.org:7947", "127.0.0.1.example.org", "localhost:x"] {
+            assert!(!is_loopback(host), "{host}");
         }
     }
 

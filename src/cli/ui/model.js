@@ -1,6 +1,6 @@
 // The nodes, services and networks as the views list them: each with its present state, and trouble first.
 
-/** @import { Conflict, Endpoint, Member, ServiceRow } from "./types.js" */
+/** @import { Conflict, Endpoint, GoneService, Member, RegisteredService, ServiceRow } from "./types.js" */
 import { now } from "./api.js";
 import { place } from "./address.js";
 import { availabilityId, availabilitySetting } from "./changes.js";
@@ -12,8 +12,8 @@ import { natural } from "./words.js";
 
 /** The states of nodes, services and endpoints, the worst first. */
 const RANKS = new Map([
-  "down", "ended", "unhealthy", "suspect", "short", "degraded", "stuck", "update paused", "disk fails", "indirect", "rolled-back",
-  "starting", "drained", "paused", "disabled", "ready", "usable", "running", "complete", "left", "gone",
+  "down", "gone", "ended", "unhealthy", "suspect", "short", "degraded", "stuck", "update paused", "disk fails", "indirect", "rolled-back",
+  "starting", "drained", "paused", "disabled", "exempt", "unknown", "ready", "usable", "running", "complete", "left",
 ].map((state, rank) => [state, rank]));
 
 /**
@@ -38,7 +38,9 @@ const RANKS = new Map([
  * @typedef {object} Service
  * @property {string} name
  * @property {Instance[]} instances
- * @property {ServiceRow[]} rows What the daemon says of it.
+ * @property {ServiceRow[]} rows What the daemon says of it, as in the next two fields.
+ * @property {GoneService} [gone]
+ * @property {RegisteredService} [registered]
  * @property {string} state
  * @property {number} outages
  */
@@ -138,23 +140,24 @@ function readServices(instances) {
   const services = new Map();
   /** @param {string} name */
   const service = name => {
+    /** @type {Service} */
     const known = services.get(name) ?? { name, instances: [], rows: [], state: "", outages: outagesOf(`service/${name}`, "no usable endpoint") };
     services.set(name, known);
     return known;
   };
   for (const instance of instances) if (instance.endpoint.service) service(instance.endpoint.service.name).instances.push(instance);
   for (const row of polled.services?.rows ?? []) service(row.name).rows.push(row);
+  for (const gone of polled.services?.gone ?? []) service(gone.name).gone = gone;
+  for (const registered of polled.services?.registered ?? []) service(registered.name).registered = registered;
 
   for (const known of services.values()) {
-    // The rows come later than the stream. But only the services agent knows how many tasks are wanted.
-    const [row] = known.instances.length && !known.instances.some(isTask) ? [] : known.rows;
-    known.state = row?.state.replace("paused", "update paused") ?? stateOfService(use => inState(known.instances, use).length);
+    const judged = known.rows[0]?.state.replace("paused", "update paused") ?? (known.gone && "gone") ?? known.registered?.state;
+    // The daemon has no word for a service of containers that runs as wanted.
+    const counted = () => polled.services?.registered === null ? "unknown" : stateOfService(use => inState(known.instances, use).length);
+    known.state = judged ?? counted();
   }
   return [...services.values()].sort(troubleFirst);
 }
-
-/** @param {Instance} instance */
-export const isTask = ({ endpoint }) => "gossipd.task" in endpoint.labels;
 
 /**
  * @param {Instance[]} instances

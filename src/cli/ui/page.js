@@ -23,6 +23,7 @@ import { pollSoon } from "./polls.js";
 import { serviceSection, serviceView } from "./services.js";
 import { cluster, follow, hostname } from "./stream.js";
 import { troubleSection, troublesOf, verdictOf } from "./troubles.js";
+import { zone } from "./words.js";
 
 const OVERVIEW_ROWS = 10;
 const TABS = { overview: "Overview", nodes: "Nodes", services: "Services", networks: "Networks", events: "Events" };
@@ -80,6 +81,7 @@ addEventListener("hashchange", () => {
   redraw();
 });
 filterInput.oninput = redraw;
+byId("zone").textContent = `Times are in the time zone of this browser: ${zone}.`;
 drawWith(draw);
 
 let wasLive = false;

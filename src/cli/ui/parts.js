@@ -17,7 +17,7 @@ const TONES = {
   bad: ["down", "ended", "problem", "unhealthy", "no usable endpoint"],
   good: ["ready", "usable", "running", "enabled", "active"],
   planned: ["drained", "drain", "paused", "pause", "disabled", "starting"],
-  none: ["left", "gone", "complete", "unknown", "note"],
+  none: ["left", "gone", "complete", "exempt", "unknown", "note"],
 };
 
 /** @param {string} state */

@@ -22,6 +22,8 @@ export const polled = {
   servicesAt: 0,
   /** @type {Map<string, number | null | undefined>} In microseconds, by node. */
   roundTrips: new Map(),
+  /** @type {Member[]} The other members that this node reaches over TCP only. */
+  udpBlocked: [],
   /** @type {Map<string, string>} The states of the processes of `gossipd dev`, by name. */
   processes: new Map(),
 };
@@ -73,10 +75,11 @@ async function pollProcesses() {
   if (isDev) polled.processes = new Map(Object.entries(await json("/dev/nodes")));
 }
 
-async function pollRoundTrips() {
+async function pollMembers() {
   /** @type {Member[]} */
   const members = (await json("/v1/members")).members;
   polled.roundTrips = new Map(members.map(({ id, rtt_us }) => [id, rtt_us]));
+  polled.udpBlocked = members.filter(({ self, status, degraded }) => !self && ["ready", "suspect"].includes(status) && degraded?.includes("udp-blocked"));
 }
 
 const hurried = [
@@ -84,7 +87,7 @@ const hurried = [
   repeat(reload, () => HISTORY_POLL_MS),
 ];
 // The answer is long in a large cluster.
-repeat(pollRoundTrips, () => POLL_MS + 10 * cluster.members.size);
+repeat(pollMembers, () => POLL_MS + 10 * cluster.members.size);
 
 /** Something has happened that the answers depend on. */
 export function pollSoon() {

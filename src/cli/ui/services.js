@@ -20,16 +20,22 @@ import { counted, natural, number } from "./words.js";
 const stripOf = ({ name, instances }) => strip(timelineOfService(name, instances.map(instance => instance.key)), { view: "service", name }, name);
 
 /** @param {Service} service */
-const usable = ({ instances }) => `${number(inState(instances, "usable").length)} of ${number(instances.length)} usable`;
+const usable = ({ instances }) => instances.length === 0 ? "no endpoint known" : `${number(inState(instances, "usable").length)} of ${number(instances.length)} usable`;
+
+/**
+ * Elsewhere, `gone` is the grey word for an object that was removed.
+ * @param {Service} service
+ */
+const badgeOf = ({ state, gone }) => badge(gone ? "warning" : state, state);
 
 /**
  * Why the service lacks endpoints.
  * @param {Service} service
  */
-function lack({ instances, rows }) {
+function lack({ instances, rows, gone }) {
   const failure = inState(instances, "unhealthy")[0]?.endpoint.labels[FAILURE_LABEL];
   const down = [...new Set(inState(instances, "down").map(({ endpoint }) => hostname(endpoint.node)))];
-  return failure ?? (down.length > 1 ? `${number(down.length)} nodes are down` : down.length ? `${down[0]} is down` : rows[0]?.what);
+  return failure ?? (down.length > 1 ? `${number(down.length)} nodes are down` : down.length ? `${down[0]} is down` : (rows[0] ?? gone)?.what);
 }
 
 /** @param {Service} service */
@@ -39,7 +45,7 @@ function serviceRow(service) {
   const hosts = [...new Set(instances.map(({ endpoint }) => hostname(endpoint.node)))].sort(natural);
   return row(name,
     ["name", h("a", { href: href({ view: "service", name }) }, quote(name)), h("div.dim.about", {}, hosts.length > 2 ? counted(hosts.length, "node") : listOf(hosts, quote))],
-    ["status", badge(state), h("div.dim", {}, dotted(usable(service), state === "ready" && outages > 0 && counted(outages, "outage")))],
+    ["status", badgeOf(service), h("div.dim", {}, dotted(usable(service), state === "ready" && outages > 0 && counted(outages, "outage")))],
     ["day", stripOf(service)],
     ["why", why && h("div.dim", { title: why }, quote(why))]);
 }
@@ -92,7 +98,7 @@ export function serviceView(model) {
   const nodes = new Set(service.instances.map(({ endpoint }) => endpoint.node));
   /** @param {Entry} entry */
   const isOwn = entry => entry.services?.includes(name) || (["node", "setting"].includes(entry.kind) && nodes.has(nodeIdOf(entry)));
-  const state = h("div.now", {}, badge(service.state), h("span.dim", {}, usable(service)));
+  const state = h("div.now", {}, badgeOf(service), h("span.dim", {}, usable(service)));
   return [
     section("subject", title, [state, spanChoice()], axis(), stripOf(service), legend("service"), troubleList(ofService(service))),
     momentSection(isOwn),

@@ -33,7 +33,7 @@ export function useOf(state, status, availability) {
 }
 
 /**
- * The state of a service.
+ * The state of a service in its strip. The daemon judges the present state.
  * @param {(use: string) => number} count The number of its endpoints with a use.
  */
 export function stateOfService(count) {

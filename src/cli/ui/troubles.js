@@ -1,7 +1,7 @@
 // What is wrong now: for each trouble what is broken, since when, what has changed before, and what to do.
 
 /** @import { Part } from "./dom.js" */
-/** @import { Instance, Model, Service } from "./model.js" */
+/** @import { Model, Service } from "./model.js" */
 /** @import { Entry, Finding } from "./types.js" */
 import { href } from "./address.js";
 import { isDev, messageOf, statusOf } from "./api.js";
@@ -10,10 +10,10 @@ import { h, quote } from "./dom.js";
 import { reason, sentence } from "./events.js";
 import { isImplied } from "./folding.js";
 import { countUntil, log } from "./log.js";
-import { inState, isTask } from "./model.js";
+import { inState } from "./model.js";
 import { badge, dotted, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { polled } from "./polls.js";
-import { cluster } from "./stream.js";
+import { cluster, hostname } from "./stream.js";
 import { age, clock, counted, duration, number } from "./words.js";
 
 const SHOWN_FIRST = 5;
@@ -81,47 +81,58 @@ function ofNodes({ nodes, instances }, state) {
   return [{ key: state, severity: "warning", title, detail, remedy: finding?.remedy, since: failed[0].since }];
 }
 
-/** @param {Instance} instance */
-const isMonitored = instance => !isTask(instance) && instance.endpoint.labels["gossipd.monitor"] !== "false";
-
 /**
- * @param {Instance[]} instances
- * @returns {Part[]}
+ * The members that this node reaches over TCP only. They have the finding, and this node has none.
+ * @returns {Trouble[]}
  */
-const failuresOf = instances => listOf(instances, ({ endpoint, state }) =>
-  [nodeLink(endpoint.node), ...state === "down" ? [" is down"] : [": ", quote(endpoint.labels[FAILURE_LABEL] ?? "no check has passed")]], 2);
+function ofUdpBlocked() {
+  if (polled.udpBlocked.length === 0) return [];
+  const title = () => ["Reached over TCP only (udp-blocked): ", ...listOf(polled.udpBlocked, member => nodeLink(member.id))];
+  return [{ key: "tcp only", severity: "note", title, remedy: "'gossipctl doctor' finds the cause", since: NaN }];
+}
 
 /**
+ * What the daemon says of a service. The page judges none itself.
  * @param {Service} service
  * @returns {Trouble[]}
  */
-export function ofService({ name, state, instances, rows }) {
-  const own = instances.filter(isMonitored);
-  const failed = inState(own, "unhealthy", "down");
+export function ofService({ name, instances, rows, gone, registered }) {
   /** @param {string} predicate */
   const titled = predicate => () => ["Service ", link("service", name), predicate];
-  if (own.length === 0 || instances.some(isTask)) {
-    return rows.map(row => {
-      const cause = findingOf(row.finding);
-      const severity = row.state === "down" ? "problem" : ["rolled-back", "complete"].includes(row.state) ? "note" : "warning";
-      const isOfUpdate = ["paused", "stuck", "rolled-back"].includes(row.state);
-      const title = titled(isOfUpdate ? `: its update is ${row.state}` : ` is ${row.state}`);
-      const remedy = cause ? `see the finding "${cause.what}"` : row.remedy;
-      return { key: `${row.state} ${name}`, severity, title, detail: () => [quote(row.what)], remedy, since: polled.servicesAt - row.for_s * 1000 };
-    });
-  }
+  // The history knows of a longer outage than a daemon that has restarted.
+  const last = log.tracks.get(`service/${name}`)?.at(-1);
+  const unusableSince = last?.trouble && Number.isFinite(last.at) ? last.at : NaN;
+  /** @param {number} seconds */
+  const ago = seconds => polled.servicesAt - seconds * 1000;
 
-  const times = (state === "down" ? own : inState(own, "unhealthy")).map(instance => instance.since).filter(Number.isFinite).sort((a, b) => a - b);
-  if (state === "down") {
-    const detail = () => ["No usable endpoint. ", ...failuresOf(failed)];
-    const remedy = rows[0]?.remedy ?? (inState(own, "unhealthy").length ? "repair the service, or correct its check" : "bring one of its nodes back");
-    return [{ key: `down ${name}`, severity: "problem", title: titled(" is down"), detail, remedy, since: times.at(-1) ?? NaN }];
+  /** @type {Trouble[]} */
+  const troubles = rows.map(row => {
+    const cause = findingOf(row.finding);
+    const severity = row.state === "down" ? "problem" : ["rolled-back", "complete"].includes(row.state) ? "note" : "warning";
+    const isOfUpdate = ["paused", "stuck", "rolled-back"].includes(row.state);
+    const title = titled(isOfUpdate ? `: its update is ${row.state}` : ` is ${row.state}`);
+    const remedy = cause ? `see the finding "${cause.what}"` : row.remedy;
+    const since = (registered?.state === "down" && unusableSince) || ago(row.for_s);
+    return { key: `${row.state} ${name}`, severity, title, detail: () => [quote(row.what)], remedy, since };
+  });
+  if (gone) {
+    const since = unusableSince || ago(gone.for_s);
+    troubles.push({ key: `gone ${name}`, severity: "warning", title: titled(" is gone"), detail: () => [quote(gone.what)], remedy: gone.remedy, since });
+  }
+  if (registered?.state === "drained") {
+    const detail = () => ["No usable endpoint, because of the drain of ", ...listOf(inState(instances, "drained"), ({ endpoint }) => nodeLink(endpoint.node))];
+    troubles.push({ key: `drained ${name}`, severity: "note", title: titled(" is drained"), detail, since: unusableSince });
   }
   // The nodes that are down have a trouble of their own.
-  const unhealthy = inState(own, "unhealthy");
-  if (unhealthy.length === 0) return [];
-  const title = titled(`: ${unhealthy.length} of ${counted(instances.length, "endpoint")} ${unhealthy.length > 1 ? "fail their checks" : "fails its check"}`);
-  return [{ key: `degraded ${name}`, severity: "warning", title, detail: () => failuresOf(unhealthy), since: times[0] ?? NaN }];
+  if (registered && registered.state !== "down" && registered.failing > 0) {
+    const { failing } = registered;
+    const unhealthy = inState(instances, "unhealthy");
+    const title = titled(`: ${failing} of ${counted(instances.length, "endpoint")} ${failing > 1 ? "fail their checks" : "fails its check"}`);
+    const detail = () => listOf(unhealthy, ({ endpoint }) => [nodeLink(endpoint.node), ": ", quote(endpoint.labels[FAILURE_LABEL] ?? "no check has passed")], 2);
+    const times = unhealthy.map(instance => instance.since).filter(Number.isFinite).sort((a, b) => a - b);
+    troubles.push({ key: `degraded ${name}`, severity: "warning", title, detail, since: times[0] ?? NaN });
+  }
+  return troubles;
 }
 
 /**
@@ -137,7 +148,7 @@ function ofServices(services) {
     alike.sort((a, b) => (b.troubles[0].since || 0) - (a.troubles[0].since || 0));
     const [{ service, troubles: [latest] }] = alike;
     const all = h("a", { href: href({ view: "services", state }) }, counted(alike.length, "service"));
-    const title = () => [all, ["down", "degraded", "short", "complete"].includes(state) ? ` are ${state}: ` : ` have the state "${state}": `, ...listOf(alike, ({ service }) => link("service", service.name))];
+    const title = () => [all, ["down", "gone", "degraded", "drained", "short", "complete"].includes(state) ? ` are ${state}: ` : ` have the state "${state}": `, ...listOf(alike, ({ service }) => link("service", service.name))];
     const detail = () => ["The latest is ", link("service", service.name), ". ", ...latest.detail?.() ?? []];
     return [{ ...latest, key: `services ${state}`, title, detail }];
   });
@@ -161,11 +172,12 @@ function ofFinding({ code, severity, what, remedy }) {
 export function troublesOf(model) {
   const down = ofNodes(model, "down");
   const ownFailures = inState(model.instances, "unhealthy").filter(({ endpoint }) => endpoint.node === cluster.node);
-  const areChecksTold = ownFailures.every(instance => instance.endpoint.service && isMonitored(instance));
+  const failing = new Set(model.services.filter(service => service.registered?.failing).map(service => service.name));
+  const areChecksTold = ownFailures.every(({ endpoint }) => endpoint.service && failing.has(endpoint.service.name));
   const isTold = (/** @type {Finding} */ { code }) => code === "members-down" || (code === "checks-failing" && areChecksTold);
   const findings = (polled.findings ?? []).filter(finding => !isTold(finding));
 
-  const all = [...ofServices(model.services), ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding)];
+  const all = [...ofServices(model.services), ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
   all.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) || (b.since || 0) - (a.since || 0));
   return [...ofConnection(), ...all];
 }
@@ -178,7 +190,8 @@ function changeBefore(at) {
   const end = countUntil(at);
   const earlier = log.entries.slice(Math.max(end - BEFORE_ENTRIES_MAX, countUntil(at - BEFORE_MS_MAX)), end).reverse();
   /** @param {Entry} entry */
-  const isDeliberate = ({ kind, state }) => ["setting", "register"].includes(kind) || (kind === "endpoint" && ["disabled", "gone"].includes(state));
+  const isDeliberate = ({ kind, state, at: changed }) =>
+    ["setting", "register"].includes(kind) || (kind === "endpoint" && (state === "disabled" || (state === "gone" && changed < at)));
   /** @param {Entry} entry */
   const isOtherTrouble = entry => Boolean(entry.trouble) && entry.at < at - TOGETHER_MS && ["node", "endpoint"].includes(entry.kind) && !isImplied(entry);
   return earlier.find(isDeliberate) ?? earlier.find(isOtherTrouble);
@@ -224,6 +237,6 @@ export const verdictOf = troubles => ["problem", "warning"].flatMap(severity => 
 export function troubleSection(troubles) {
   const [shown, more] = paged("troubles", troubles, SHOWN_FIRST);
   const isKnown = cluster.isLive && polled.findings && polled.services;
-  const calm = isKnown ? badge("ready", "Nothing is wrong") : "Asking the daemon…";
+  const calm = isKnown ? h("span.state", { class: toneOf("ready") }, quote(hostname(cluster.node)), " sees no problem") : "Asking the daemon…";
   return section("troubles", verdictOf(troubles) || calm, judged() && remark(judged()), troubleList(shown), more);
 }

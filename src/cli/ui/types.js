@@ -20,6 +20,8 @@
  * @property {string} [address]
  * @property {string | null} [availability]
  * @property {string | null} [role]
+ * @property {string | null} [manager_status]
+ * @property {string[]} [degraded]
  * @property {boolean} [self]
  * @property {Setting[]} [spec]
  * @property {Record<string, string>} [labels]
@@ -93,6 +95,23 @@
  * @property {number} exempt
  * @property {number} not_judged
  * @property {ServiceRow[]} rows
+ * @property {GoneService[]} [gone] A daemon of an earlier version has neither this field nor the next.
+ * @property {RegisteredService[] | null} [registered]
+ */
+
+/**
+ * @typedef {object} GoneService
+ * @property {string} name
+ * @property {number} for_s
+ * @property {string} what
+ * @property {string} remedy
+ */
+
+/**
+ * @typedef {object} RegisteredService
+ * @property {string} name
+ * @property {string} state
+ * @property {number} failing
  */
 
 /**

@@ -7,6 +7,9 @@ const MINUTES = new Intl.DateTimeFormat([], { hourCycle: "h23", hour: "2-digit",
 const DAY = new Intl.DateTimeFormat([], { month: "short", day: "numeric" });
 const WHOLE = new Intl.DateTimeFormat([], { hourCycle: "h23", dateStyle: "medium", timeStyle: "long" });
 
+/** The name of that time zone, such as `Europe/Berlin (GMT+1)`. */
+export const zone = `${WHOLE.resolvedOptions().timeZone} (${WHOLE.formatToParts().find(part => part.type === "timeZoneName")?.value})`;
+
 /** Sorts `node2` before `node10`. */
 export const natural = new Intl.Collator("en", { numeric: true }).compare;
 
