@@ -50,6 +50,7 @@ mod lying_member;
 mod maintenance;
 mod monitoring;
 mod networks;
+mod notify;
 mod obstacles;
 mod package;
 mod page;

@@ -15,7 +15,7 @@ use gossipd::cli::without_empty_variables;
 use crate::api::{DEFAULT_SOCKET, shorten};
 use crate::commands::{
     answer, ask, backup, ca, completions, consul, doctor, endpoint, history, init, join, join_token, leave, members,
-    metadata, network, node, register, render, status, ui, unlock, update, version, watch,
+    metadata, network, node, notify, register, render, status, ui, unlock, update, version, watch,
 };
 use crate::external;
 use crate::output::{Exit, Failure, Outcome};
@@ -81,6 +81,8 @@ enum Command {
     Ask(ask::AskArgs),
     /// Offer a command to 'ask'
     Answer(answer::AnswerArgs),
+    /// Run a command when a service or a node is down, and when it is back
+    Notify(notify::NotifyArgs),
     /// Manage registers: small values for the whole cluster
     #[command(subcommand, disable_help_subcommand = true)]
     Register(register::RegisterCommand),
@@ -127,6 +129,7 @@ pub(crate) async fn run(cli: Cli) -> Outcome {
         Command::History(args) => history::run(socket, args).await,
         Command::Ask(args) => ask::run(socket, &args).await,
         Command::Answer(args) => answer::run(socket, args).await,
+        Command::Notify(args) => notify::run(socket, &args).await,
         Command::Register(command) => register::run(socket, command).await,
         Command::Consul(args) => consul::run(socket, args).await,
         Command::Status(args) => status::run(socket, &args).await,
@@ -215,6 +218,9 @@ mod tests {
             ("watch --filter role=worker", ErrorKind::ValueValidation),
             ("watch --format table", ErrorKind::InvalidValue),
             ("node inspect", ErrorKind::MissingRequiredArgument),
+            ("notify ops", ErrorKind::MissingRequiredArgument),
+            ("notify --repeat 0s ops -- true", ErrorKind::ValueValidation),
+            ("notify a/b -- true", ErrorKind::ValueValidation),
             ("swarm init", ErrorKind::InvalidSubcommand),
         ];
         for (line, expected) in cases {

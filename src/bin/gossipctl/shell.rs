@@ -1,16 +1,19 @@
-//! Runs a user's shell command with a time limit, after which none of its processes is left.
+//! Runs a user's command with a time limit, after which none of its processes is left.
 //!
 //! The command gets a process group of its own, and the group is killed. At a terminal that would put the command into the background,
 //! where Ctrl-C does not reach it and a prompt for a password stops it. There it stays in the group of gossipctl, and its
 //! descendants are killed one by one.
 
+use std::convert::Infallible;
 use std::fs::File;
+use std::future::pending;
 use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp};
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
@@ -21,14 +24,34 @@ use crate::processes;
 /// A command that ends in time keeps what it has started in the background, such as a proxy.
 pub(crate) async fn run(command: &str, stdout: Stdio, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let mut process = Command::new("sh");
-    process.args(["-c", command]).stdin(Stdio::null()).stdout(stdout).kill_on_drop(true);
+    process.args(["-c", command]).stdout(stdout);
+    run_with_input(process, None, limit).await
+}
+
+/// The same for any program. It need not read its input.
+pub(crate) async fn run_with_input(
+    mut process: Command,
+    input: Option<&[u8]>,
+    limit: Duration,
+) -> io::Result<Option<ExitStatus>> {
+    process.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() }).kill_on_drop(true);
     let has_group = !is_at_terminal();
     if has_group {
         process.process_group(0);
     }
 
     let mut shell = Shell { child: process.spawn()?, has_group };
-    let ended = timeout(limit, shell.child.wait()).await.ok().transpose()?;
+    let stdin = shell.child.stdin.take();
+    let feed = async {
+        if let Some((mut stdin, input)) = stdin.zip(input) {
+            let _ = stdin.write_all(input).await;
+        }
+        pending::<Infallible>().await
+    };
+    let ended = tokio::select! {
+        ended = timeout(limit, shell.child.wait()) => ended.ok().transpose()?,
+        never = feed => match never {},
+    };
     if let Some(id) = shell.id()
         && !has_group
     {

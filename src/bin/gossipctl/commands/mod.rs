@@ -20,6 +20,7 @@ pub(crate) mod members;
 pub(crate) mod metadata;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod notify;
 #[cfg(feature = "agent")]
 pub(crate) mod prepare;
 pub(crate) mod register;

@@ -1,0 +1,387 @@
+//! When to send which message: [`decide`]. Pure; times are durations since the start of the notifier.
+//!
+//! Notifiers elect no sender. Each follows all troubles itself, and lists in its post those that have been told. A change is *due*
+//! when it has lasted for `--for`, and [`TURN`] later for each notifier that is ahead. By then such a notifier has usually told
+//! it, and its post says so. If it is dead, hangs, fails, or does not see the trouble, the next one sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::look::{Absence, Key, Kind, Look, Standing, Trouble};
+use super::post::{Peer, Post, TOLD_MAX, digest};
+use crate::record::{NodeId, Status};
+
+/// The lead of a notifier over the next one. It covers [`GATHER`], and the pauses between their looks.
+const TURN: Duration = Duration::from_secs(8);
+/// A message waits for further changes that are due so soon after its first change.
+const GATHER: Duration = Duration::from_secs(5);
+/// The end of a trouble waits so long for services of its nodes that are still starting.
+const START: Duration = Duration::from_secs(60);
+/// A daemon may be away, isolated or unsynced for so long, as in a restart.
+const BLIND: Duration = Duration::from_secs(15);
+/// The time for a reboot.
+const SHUTDOWN: Duration = Duration::from_secs(5 * 60);
+/// How long a trouble has to be over, by the number of its recent ends. So flapping reads as one long trouble.
+const CALM: [Duration; 4] = [Duration::ZERO, Duration::ZERO, Duration::from_secs(5 * 60), Duration::from_secs(30 * 60)];
+/// An end is recent for so long.
+const RECENT: Duration = Duration::from_secs(2 * 3_600);
+/// So long after a start of both programs, the daemon may not have judged all services yet.
+const YOUTH: Duration = Duration::from_secs(90);
+/// The pause after a failed command doubles up to this time.
+const RETRY_MAX: Duration = Duration::from_secs(5 * 60);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Settings {
+    /// `--for`.
+    pub patience: Duration,
+    pub repeat: Duration,
+}
+
+/// A trouble in a message.
+#[derive(Debug, Clone)]
+pub(super) struct Item {
+    pub key: Key,
+    /// For a trouble that has ended, with the predicate of its end.
+    pub trouble: Trouble,
+    /// As far as this notifier has seen.
+    pub lasted: Duration,
+    /// The present look shows it.
+    pub is_known: bool,
+}
+
+/// What a message says. Without changes, it is a reminder.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    pub new: Vec<Item>,
+    pub ended: Vec<Item>,
+    /// What was told before, and has not ended.
+    pub open: Vec<Item>,
+    /// The last run of the command has failed.
+    pub follows_failure: bool,
+}
+
+#[derive(Debug)]
+struct Record {
+    /// As it was seen last.
+    trouble: Trouble,
+    /// `None`: it is seen now.
+    absence: Option<Absence>,
+    begun: Duration,
+    /// Since when it has been over, if it is.
+    ended: Duration,
+    /// The begin, moved forward by the times that do not count for `--for`. So a crash loop adds up.
+    counted_from: Duration,
+    is_excused: bool,
+    /// When the last message has named it.
+    told: Option<Duration>,
+    /// A command that has failed was to tell it. So its end is news, too.
+    is_attempted: bool,
+    /// The instances whose posts have listed it.
+    listed_by: BTreeSet<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Shutdown {
+    announced: Duration,
+    /// The node has not returned yet.
+    lasts: bool,
+}
+
+/// What a notifier keeps between two looks.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    records: BTreeMap<Key, Record>,
+    /// The number of recent ends of a trouble, and the time of the last end.
+    ends: BTreeMap<Key, (usize, Duration)>,
+    shutdowns: BTreeMap<NodeId, Shutdown>,
+    /// Digests in the posts of instances that are about an earlier outage. A notifier that hangs must not hide the next outage.
+    spent: BTreeSet<(u64, u32)>,
+    /// The number of messages in the last post of each instance.
+    heard: BTreeMap<u64, u64>,
+    looked: Duration,
+    messages: u64,
+    /// Runs of the command that have failed in a row.
+    pub failures: u32,
+    retry: Duration,
+}
+
+/// Takes a look and the posts of the other notifiers. Returns the message to send now; [`Memory::sent`] has to follow it.
+pub(super) fn decide(
+    memory: &mut Memory,
+    settings: Settings,
+    now: Duration,
+    look: &Look,
+    peers: &[Peer],
+) -> Option<News> {
+    memory.follow_shutdowns(now, look);
+    memory.observe(now, look);
+    // Without its daemon, a notifier hears no post. Without a sync, it has old posts.
+    let peers = if look.standing == Standing::Well { peers } else { &[] };
+    if look.standing == Standing::Well {
+        memory.hear(now, peers);
+    }
+    memory.forget(settings, now, peers);
+    if now < memory.retry {
+        return None;
+    }
+
+    let changes = memory.changes(settings, peers);
+    let first = changes.values().min().copied().filter(|first| *first <= now);
+    if first.is_some_and(|first| changes.values().any(|due| now < *due && *due <= first + GATHER)) {
+        return None;
+    }
+    // When other notifiers have told all, only a further run can show that the command works again.
+    let is_trial = memory.failures > 0 && changes.is_empty();
+    let is_due = first.is_some() || is_trial || memory.is_reminder_due(settings, now, look, peers);
+    is_due.then(|| memory.news(now, |key| changes.get(key).is_some_and(|due| *due <= now)))
+}
+
+/// How long a notifier leaves a message to the others. `knows` says which of them could send it.
+fn wait_for_turn(trouble: &Trouble, peers: &[Peer], knows: impl Fn(&Post) -> bool) -> Duration {
+    if trouble.is_own {
+        return Duration::ZERO;
+    }
+    let able = || peers.iter().filter(|peer| peer.is_live && knows(&peer.post));
+    let turns = able().filter(|peer| peer.is_ahead).count() + usize::from(able().any(|peer| peer.post.is_sending));
+    TURN.saturating_mul(u32::try_from(turns).unwrap_or(u32::MAX))
+}
+
+impl Record {
+    const fn is_over(&self) -> bool {
+        matches!(self.absence, Some(Absence::Over(_)))
+    }
+
+    /// Whether a reader may know of it.
+    const fn is_out(&self) -> bool {
+        self.told.is_some() || self.is_attempted
+    }
+}
+
+impl Memory {
+    /// The post of this notifier, without the fields that only its caller knows.
+    pub(super) fn post(&self) -> Post {
+        let shared = self.records.iter().filter(|(_, record)| record.told.is_some() && !record.trouble.is_own);
+        let mut told: Vec<_> = shared.take(TOLD_MAX).map(|(key, _)| digest(key)).collect();
+        told.sort_unstable();
+        Post { is_failing: self.failures > 0, messages: self.messages, told, ..Post::default() }
+    }
+
+    /// Notes the result of the command.
+    pub(super) fn sent(&mut self, now: Duration, news: &News, is_delivered: bool, peers: &[Peer]) {
+        for Item { key, .. } in news.new.iter().chain(&news.open) {
+            let Some(record) = self.records.get_mut(key) else { continue };
+            if is_delivered {
+                record.told = Some(now);
+            } else {
+                record.is_attempted = true;
+            }
+        }
+        if is_delivered {
+            for Item { key, .. } in &news.ended {
+                self.end(key, now, peers);
+            }
+            self.messages += 1;
+            self.failures = 0;
+        } else {
+            self.failures = self.failures.saturating_add(1);
+            self.retry = now + Duration::from_secs(2_u64.saturating_pow(self.failures)).min(RETRY_MAX);
+        }
+    }
+
+    fn follow_shutdowns(&mut self, now: Duration, look: &Look) {
+        for (id, member) in &look.members {
+            match (self.shutdowns.get_mut(id), member.is_shutting_down()) {
+                (Some(Shutdown { lasts: true, .. }), true) | (None, false) => {}
+                (_, true) => _ = self.shutdowns.insert(*id, Shutdown { announced: now, lasts: true }),
+                // It has returned, and has failed since.
+                (Some(_), false) if member.status == Status::Down => _ = self.shutdowns.remove(id),
+                (Some(shutdown), false) => shutdown.lasts = false,
+            }
+        }
+        let may_be_listed = |id: &NodeId| !look.is_settled || look.members.contains_key(id);
+        self.shutdowns
+            .retain(|id, shutdown| now < shutdown.announced + SHUTDOWN || (shutdown.lasts && may_be_listed(id)));
+    }
+
+    fn observe(&mut self, now: Duration, look: &Look) {
+        let passed = now.saturating_sub(std::mem::replace(&mut self.looked, now));
+        let mut present = look.troubles();
+        for (key, record) in &mut self.records {
+            let was_over = record.is_over();
+            if record.absence.is_some() || record.is_excused {
+                record.counted_from += passed;
+            }
+            record.absence = match present.remove(key) {
+                Some(trouble) => {
+                    record.trouble = trouble;
+                    None
+                }
+                None => Some(look.absence(key, &record.trouble)),
+            };
+            if !was_over {
+                record.ended = now;
+            }
+        }
+        for (key, trouble) in present {
+            let record = Record {
+                trouble,
+                absence: None,
+                begun: now,
+                ended: now,
+                counted_from: now,
+                is_excused: false,
+                told: None,
+                is_attempted: false,
+                listed_by: BTreeSet::new(),
+            };
+            self.records.insert(key, record);
+        }
+
+        let rebooting = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.announced + SHUTDOWN);
+        let rebooting: Vec<_> = rebooting.map(|(id, _)| id).collect();
+        for (key, record) in &mut self.records {
+            let nodes = &record.trouble.nodes;
+            let may_be_anywhere = key.kind == Kind::ServiceDown && nodes.is_empty();
+            record.is_excused = rebooting.iter().any(|id| may_be_anywhere || nodes.contains(id));
+        }
+    }
+
+    /// Takes over what the other notifiers have told.
+    fn hear(&mut self, now: Duration, peers: &[Peer]) {
+        let post_of = |instance: u64| peers.iter().map(|peer| &peer.post).find(|post| post.instance == instance);
+        self.spent.retain(|(instance, digest)| post_of(*instance).is_some_and(|post| post.lists(*digest)));
+
+        let mut ended = Vec::new();
+        for (key, record) in self.records.iter_mut().filter(|(_, record)| !record.trouble.is_own) {
+            let digest = digest(key);
+            let is_end_told = record.listed_by.iter().any(|by| post_of(*by).is_some_and(|post| !post.lists(digest)));
+            // A service stops being gone when its day is over, which is not quite the same moment on all nodes.
+            if is_end_told && (record.absence.is_some() || key.kind != Kind::ServiceGone) {
+                ended.push(key.clone());
+                continue;
+            }
+            record.listed_by.retain(|by| post_of(*by).is_some());
+            for Peer { post, .. } in peers.iter().filter(|peer| peer.is_live && peer.post.lists(digest)) {
+                if self.spent.contains(&(post.instance, digest)) {
+                    continue;
+                }
+                record.listed_by.insert(post.instance);
+                // Each message names all open troubles.
+                if record.told.is_none() || self.heard.get(&post.instance).is_some_and(|heard| *heard != post.messages)
+                {
+                    record.told = Some(now);
+                }
+            }
+        }
+        // If this node still sees such a trouble, its next look takes it for a new one.
+        for key in ended {
+            self.end(&key, now, peers);
+        }
+
+        if now >= YOUTH {
+            let known: BTreeSet<_> = self.records.keys().map(digest).collect();
+            for Peer { post, .. } in peers {
+                self.spent.extend(
+                    post.told.iter().filter(|digest| !known.contains(digest)).map(|digest| (post.instance, *digest)),
+                );
+            }
+        }
+        self.heard = peers.iter().map(|peer| (peer.post.instance, peer.post.messages)).collect();
+    }
+
+    /// Drops the troubles whose end needs no message.
+    fn forget(&mut self, settings: Settings, now: Duration, peers: &[Peer]) {
+        self.ends.retain(|_, (_, last)| now < *last + RECENT);
+        self.records.retain(|_, record| record.is_out() || !record.is_over() || now < record.ended + settings.patience);
+        let silent = self.records.iter().filter(|(key, record)| {
+            record.is_out() && record.absence == Some(Absence::Over(None)) && self.over_at(key, record, settings) <= now
+        });
+        for key in silent.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.end(&key, now, peers);
+        }
+    }
+
+    fn end(&mut self, key: &Key, now: Duration, peers: &[Peer]) {
+        self.records.remove(key);
+        let (count, last) = self.ends.entry(key.clone()).or_default();
+        *count += 1;
+        *last = now;
+        let digest = digest(key);
+        self.spent.extend(peers.iter().filter(|peer| peer.post.lists(digest)).map(|peer| (peer.post.instance, digest)));
+    }
+
+    /// When a trouble that is over has been so for long enough.
+    fn over_at(&self, key: &Key, record: &Record, settings: Settings) -> Duration {
+        let count = self.ends.get(key).map_or(0, |(count, _)| *count);
+        record.ended + CALM.get(count).or(CALM.last()).copied().unwrap_or_default().max(settings.patience)
+    }
+
+    /// The begins and ends that have not been told, each with the time at which it is due.
+    fn changes(&self, settings: Settings, peers: &[Peer]) -> BTreeMap<Key, Duration> {
+        // A node and its services return in one message.
+        let mut back_at = BTreeMap::new();
+        for record in self.records.values().filter(|record| record.is_out()) {
+            let at = match record.absence {
+                Some(Absence::Starting) => Duration::MAX,
+                Some(Absence::Over(_)) => record.ended + settings.patience,
+                Some(Absence::Unknown) | None => continue,
+            };
+            for node in &record.trouble.nodes {
+                let latest = back_at.entry(node).or_insert(at);
+                *latest = at.max(*latest);
+            }
+        }
+
+        let mut changes = BTreeMap::new();
+        for (key, record) in &self.records {
+            let due = match record.absence {
+                None if record.told.is_none() && !record.is_excused => {
+                    let patience =
+                        if key.kind == Kind::Daemon { settings.patience.max(BLIND) } else { settings.patience };
+                    record.counted_from + patience + wait_for_turn(&record.trouble, peers, |_| true)
+                }
+                Some(Absence::Over(Some(_))) if record.is_out() => {
+                    let own = self.over_at(key, record, settings);
+                    let others = record.trouble.nodes.iter().filter_map(|node| back_at.get(node)).max();
+                    let together = others.map_or(own, |at| (*at).clamp(own, own + START));
+                    together + wait_for_turn(&record.trouble, peers, |post| post.lists(digest(key)))
+                }
+                _ => continue,
+            };
+            changes.insert(key.clone(), due);
+        }
+        changes
+    }
+
+    fn is_reminder_due(&self, settings: Settings, now: Duration, look: &Look, peers: &[Peer]) -> bool {
+        self.records.iter().any(|(key, record)| {
+            let Some(told) = record.told else { return false };
+            let is_mine = record.trouble.is_own || look.standing == Standing::Well;
+            let wait = wait_for_turn(&record.trouble, peers, |post| post.lists(digest(key)));
+            is_mine && key.kind != Kind::ServiceGone && !record.is_over() && told + settings.repeat + wait <= now
+        })
+    }
+
+    fn news(&self, now: Duration, is_due: impl Fn(&Key) -> bool) -> News {
+        let mut news = News { follows_failure: self.failures > 0, ..News::default() };
+        for (key, record) in &self.records {
+            let lasted = if record.is_over() { record.ended } else { now }.saturating_sub(record.begun);
+            let mut item =
+                Item { key: key.clone(), trouble: record.trouble.clone(), lasted, is_known: record.absence.is_none() };
+            match &record.absence {
+                None if is_due(key) => news.new.push(item),
+                Some(Absence::Over(Some(predicate))) if is_due(key) => {
+                    item.trouble.predicate.clone_from(predicate);
+                    news.ended.push(item);
+                }
+                Some(Absence::Over(_)) => {}
+                _ if record.told.is_some() && key.kind != Kind::ServiceGone => news.open.push(item),
+                _ => {}
+            }
+        }
+        for items in [&mut news.new, &mut news.ended, &mut news.open] {
+            items.sort_by(|a, b| (a.key.kind, &a.trouble.name).cmp(&(b.key.kind, &b.trouble.name)));
+        }
+        news
+    }
+}

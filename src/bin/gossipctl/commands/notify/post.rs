@@ -1,0 +1,158 @@
+//! How notifiers of one name know of each other: each leases a disabled endpoint `notify.NAME`, with its [`Post`] in a label.
+//!
+//! All nodes can read a post, so it has nothing of the command. Later versions may add fields.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::look::{Key, Kind, Look};
+use crate::api::{Endpoint, EndpointSpec, LeaseRequest};
+use crate::client::{Client, ClientError};
+use crate::output::warn;
+use crate::record::NodeId;
+use crate::record::network::{EndpointState, HOST_NETWORK};
+
+const TASK_PREFIX: &str = "notify.";
+const LABEL: &str = "notify.post";
+/// Troubles in a post, at most: so many fit into a label. Further troubles may be told twice.
+pub(super) const TOLD_MAX: usize = 2_000;
+/// A disk that hangs delays a message by so much.
+const WRITE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// What a notifier tells the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Post {
+    /// Differs between the processes.
+    pub instance: u64,
+    pub is_manager: bool,
+    /// The last run of its command has failed.
+    pub is_failing: bool,
+    /// Its command runs now.
+    pub is_sending: bool,
+    /// The number of messages that it has sent.
+    pub messages: u64,
+    /// The sorted [digests](digest) of the troubles whose begin has been told, and whose end has not.
+    pub told: Vec<u32>,
+}
+
+/// Another notifier.
+#[derive(Debug, Clone)]
+pub(super) struct Peer {
+    pub post: Post,
+    /// Its node is up.
+    pub is_live: bool,
+    /// It has its turn before this notifier.
+    pub is_ahead: bool,
+}
+
+/// FNV-1a, which is the same in each version.
+pub(super) fn digest(key: &Key) -> u32 {
+    let kind = match key.kind {
+        Kind::Daemon => b'a',
+        Kind::NodeDown => b'n',
+        Kind::Finding => b'f',
+        Kind::ServiceDown => b'd',
+        Kind::ServiceGone => b'g',
+    };
+    let bytes = [kind].into_iter().chain(key.id.bytes());
+    bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+}
+
+impl Post {
+    pub(super) fn lists(&self, digest: u32) -> bool {
+        self.told.binary_search(&digest).is_ok()
+    }
+
+    /// The lowest rank has the first turn. A manager comes early, as only managers know the services of containers.
+    const fn rank(&self, node: NodeId) -> (bool, bool, NodeId) {
+        (self.is_failing, !self.is_manager, node)
+    }
+}
+
+/// The own endpoint.
+pub(super) struct Board {
+    task: String,
+    /// The post in force, and the task that holds its lease. That task ends with `true` if another program has taken the endpoint.
+    held: Option<(Post, JoinHandle<bool>)>,
+    /// The post of the process before this one, which outlasts it by the grace time of its lease.
+    former: Option<Post>,
+    is_forbidden: bool,
+}
+
+impl Board {
+    pub(super) fn new(name: &str) -> Self {
+        Self { task: format!("{TASK_PREFIX}{name}"), held: None, former: None, is_forbidden: false }
+    }
+
+    fn post_of(&self, endpoint: &Endpoint) -> Option<Post> {
+        if endpoint.task.as_ref() != Some(&self.task) {
+            return None;
+        }
+        serde_json::from_str(endpoint.labels.get(LABEL)?).ok()
+    }
+
+    /// The other notifiers among these endpoints.
+    pub(super) fn peers(&mut self, endpoints: &[Endpoint], look: &Look, own: &Post) -> Vec<Peer> {
+        if self.is_forbidden {
+            return Vec::new();
+        }
+        let mut peers = Vec::new();
+        for endpoint in endpoints {
+            let Some(post) = self.post_of(endpoint) else { continue };
+            let Some(me) = look.me.filter(|me| *me != endpoint.node) else {
+                if post.instance != own.instance {
+                    self.former = Some(Post { is_sending: false, ..post });
+                }
+                continue;
+            };
+            let is_live = look.members.get(&endpoint.node).is_some_and(|member| member.status.is_up());
+            peers.push(Peer { is_ahead: post.rank(endpoint.node) < own.rank(me), is_live, post });
+        }
+        peers.extend(self.former.clone().map(|post| Peer { post, is_live: true, is_ahead: false }));
+        peers
+    }
+
+    /// Whether another program has taken the endpoint.
+    pub(super) async fn is_superseded(&mut self) -> bool {
+        match self.held.take_if(|(_, holder)| holder.is_finished()) {
+            Some((_, holder)) => holder.await.unwrap_or(false),
+            None => false,
+        }
+    }
+
+    /// Puts a post in force, unless it is. After an error, the other notifiers tell again what this one has told.
+    pub(super) async fn publish(&mut self, client: &Client, post: Post) {
+        if self.held.as_ref().is_some_and(|(held, _)| *held == post) {
+            return;
+        }
+        if let Some((_, holder)) = self.held.take() {
+            holder.abort();
+        }
+
+        let endpoint = EndpointSpec {
+            task: Some(self.task.clone()),
+            state: EndpointState::Disabled,
+            labels: [(LABEL.to_owned(), serde_json::to_string(&post).unwrap_or_default())].into(),
+            ..EndpointSpec::default()
+        };
+        let request = LeaseRequest { network: HOST_NETWORK.to_owned(), endpoints: vec![endpoint], grace: None };
+        match timeout(WRITE_DEADLINE, client.lease(&request)).await {
+            Ok(Ok(mut lease)) => {
+                self.is_forbidden = false;
+                self.held = Some((post, tokio::spawn(async move { lease.lost().await.is_ok() })));
+            }
+            Ok(Err(ClientError::Problem(problem))) if problem.status == 403 && !self.is_forbidden => {
+                self.is_forbidden = true;
+                warn(&format!(
+                    "this notifier sends each message, also if another one does, as it may not write: {}",
+                    problem.detail
+                ));
+            }
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+}
