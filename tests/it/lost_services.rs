@@ -42,7 +42,8 @@ fn restart_in_turn(nodes: &mut [Node]) {
     }
 }
 
-/// Three nodes. The last one is down, and it had the only endpoint of `ledger`. The others have restarted since.
+/// Three nodes. The last one is down, and it had the only endpoint of `ledger`. The others have been off together since, so no
+/// table has that endpoint.
 fn cluster_that_recalls_ledger(options: &[&str]) -> Vec<Node> {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     let mut lease = nodes[2].ctl_command(&[&["endpoint", "add", "ledger", "--port", "80"], options].concat());
@@ -56,7 +57,16 @@ fn cluster_that_recalls_ledger(options: &[&str]) -> Vec<Node> {
     for node in &nodes[..2] {
         wait_for_services(node, "ledger Down");
     }
-    restart_in_turn(&mut nodes[..2]);
+    for node in &mut nodes[..2] {
+        node.terminate();
+    }
+    for node in &mut nodes[..2] {
+        node.start();
+    }
+    for node in &nodes[..2] {
+        wait_for_services(node, "ledger Down");
+        assert!(!node.ctl(&["endpoint", "ls"]).stdout.contains("ledger"));
+    }
     nodes
 }
 
@@ -90,6 +100,17 @@ fn service_on_a_node_that_is_down_stays_down_across_restarts_until_the_node_retu
     for node in &nodes {
         assert_eq!(wait_for_services(node, "ledger Ready").rows, []);
     }
+}
+
+#[test]
+fn time_of_an_outage_goes_on_across_a_restart() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
+    add(&nodes[2], "ledger", &[]);
+    nodes[2].kill();
+    let lasted_s = |node: &Node| wait_for_services(node, "ledger Down").rows[0].for_s;
+    wait_for("3 s of the outage", || (lasted_s(&nodes[0]) >= 3).then_some(()).ok_or_else(String::new));
+    restart_in_turn(&mut nodes[..1]);
+    assert!(lasted_s(&nodes[0]) >= 3);
 }
 
 #[test]

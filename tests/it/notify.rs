@@ -17,6 +17,7 @@ use crate::fleet::{Family, Fleet, can_run_fleet};
 use crate::harness::{
     GOSSIPCTL, Node, Output, Running, command, is_root, start_cluster, wait_all_ready, wait_for, wait_for_output,
 };
+use crate::monitoring::manager_whose_agent_says;
 use crate::sandbox::has_programs;
 use crate::skip::skip;
 
@@ -156,6 +157,15 @@ fn command_gets_a_trouble_and_its_end_as_json_and_in_variables() {
     assert!(node.ctl(&[typed]).stdout.contains("queue"));
     node.ctl(&["endpoint", "add", "queue", "--port", "80"]).ok();
     assert_eq!(wait_for_messages(&file, 2)[1]["subject"], "ops: service queue is up again");
+}
+
+#[test]
+fn service_of_containers_that_is_down_is_told_by_a_manager() {
+    let node = manager_whose_agent_says(testkit::contract::line("answer services"));
+    let file = node.dir().join("messages");
+    let _notifier = Running::start(&mut notifier(&node, &[], &format!("cat >>{}", file.display())));
+    let message = wait_for_messages(&file, 1).remove(0);
+    assert_eq!(message["new"][0]["text"], "service shop is down: 0 of 2 tasks for 2 min: the node is down");
 }
 
 #[test]

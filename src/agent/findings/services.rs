@@ -74,11 +74,11 @@ fn add_registered(report: &mut ServicesReport, services: &mut Services, node: &N
         }
         let state = tally.state();
         match state {
-            RegisteredState::Down => report.rows.push(row(node, now, service, &tally)),
+            RegisteredState::Down => report.rows.push(row(services, node, now, service, &tally)),
             RegisteredState::Starting => report.not_judged += usize::from(tally.not_judged > 0),
             _ => {}
         }
-        let failed = tally.down_on.into_keys().chain(tally.failing_on).collect();
+        let failed = tally.down_on.into_iter().chain(tally.failing_on).collect();
         let drained = Vec::from_iter(tally.drained_on);
         registered.push(RegisteredService::new(service.to_owned(), state, tally.failing, failed, drained));
     }
@@ -97,7 +97,7 @@ fn in_words(age: Duration) -> String {
 }
 
 /// The row of a service that is down. It has lasted since its last endpoint failed.
-fn row(node: &Node, now: Now, service: &str, tally: &Tally) -> ServiceRow {
+fn row(services: &Services, node: &Node, now: Now, service: &str, tally: &Tally) -> ServiceRow {
     let host = |id: NodeId| node.member(id).map_or_else(|| id.to_string(), |member| name(&member));
     let wanted = tally.failed() + tally.starting + tally.not_judged;
     let mut what = format!("0 of {wanted} endpoints are usable");
@@ -117,10 +117,10 @@ fn row(node: &Node, now: Now, service: &str, tally: &Tally) -> ServiceRow {
     }
 
     let down_since =
-        tally.down_on.iter().filter_map(|(id, stored)| stored.or_else(|| Some(node.member(*id)?.since_ms)));
+        tally.down_on.iter().filter_map(|id| node.member(*id)).map(|member| services.down_since_ms(&member));
     if let Some(since_ms) = down_since.max() {
         let down_for = Duration::from_millis(now.unix_ms.saturating_sub(since_ms));
-        let hosts: Vec<_> = tally.down_on.keys().copied().map(host).collect();
+        let hosts: Vec<_> = tally.down_on.iter().copied().map(host).collect();
         let (noun, verb) = if hosts.len() == 1 { ("node", "has") } else { ("nodes", "have") };
         what += &format!("; {noun} {} {verb} been down for {}", list(&hosts), in_words(down_for));
         age = age.min(down_for);

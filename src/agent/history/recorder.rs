@@ -79,7 +79,7 @@ impl Recorder {
                 (entry.time, entry.after) = (time.to_owned(), after.clone());
                 entry
             };
-            // A sync brings no endpoints of a node that is down. They are unknown, and have not ended.
+            // A sync may bring no endpoints of a node that is down. They are unknown, and have not ended.
             let mut silent = BTreeSet::new();
             for entry in present {
                 silent.extend(down_node(&entry));

@@ -7,13 +7,13 @@
 //!
 //! Two things are remembered, as no table has them:
 //! - A service is *gone* if its last endpoint in use has ended. An endpoint is *in use* unless it is disabled, or its node is drained.
-//! - A sync does not bring the tables of a node that is down. So after a restart, its endpoints are *recalled* from the disk.
+//! - A sync does not bring the tables of a node that has been down for a minute. So after a restart, its endpoints are *recalled* from the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gossipd_client::api::RegisteredState;
-use gossipd_core::node::{Instant, KnownMember, Node, Now};
+use gossipd_core::node::{Instant, KnownMember, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
@@ -106,8 +106,7 @@ pub(in crate::agent) struct Tally {
     pub failing_on: BTreeSet<NodeId>,
     /// Their nodes are down.
     pub down: usize,
-    /// These nodes. For recalled endpoints: since when, as the member list may have a later time.
-    pub down_on: BTreeMap<NodeId, Option<u64>>,
+    pub down_on: BTreeSet<NodeId>,
     pub starting: usize,
     /// They either fail or start: this node has not seen them for long enough.
     pub not_judged: usize,
@@ -138,14 +137,14 @@ impl Tally {
     }
 
     /// Counts endpoints that can fail, if their node is the reason why they do not serve. Returns whether it is.
-    fn count_absent(&mut self, owner: NodeId, absent: &Absent, endpoints: usize, since_ms: Option<u64>) -> bool {
+    fn count_absent(&mut self, owner: NodeId, absent: &Absent, endpoints: usize) -> bool {
         match absent.0.get(&owner) {
             None | Some(Absence::Suspect) => return false,
             Some(Absence::InTransit) => self.in_transit += endpoints,
             Some(Absence::Drained) => _ = self.drained_on.insert(owner),
             Some(Absence::Down) => {
                 self.down += endpoints;
-                self.down_on.insert(owner, since_ms);
+                self.down_on.insert(owner);
             }
         }
         true
@@ -156,6 +155,8 @@ impl Tally {
 pub(in crate::agent) struct Services {
     by_name: BTreeMap<Box<str>, Service>,
     recalled: BTreeMap<Box<str>, Vec<Recalled>>,
+    /// Since when nodes were down before the start. The member list counts from the start.
+    down_since_ms: BTreeMap<NodeId, u64>,
     gone: Gone,
     start: Duration,
 }
@@ -183,8 +184,15 @@ fn state_with_address(endpoint: &Endpoint) -> Option<EndpointState> {
 
 impl Services {
     pub(super) fn new(start: Duration, stored: Outages) -> Self {
-        let mut services = Self { by_name: BTreeMap::new(), recalled: BTreeMap::new(), gone: Gone::default(), start };
+        let mut services = Self {
+            by_name: BTreeMap::new(),
+            recalled: BTreeMap::new(),
+            down_since_ms: BTreeMap::new(),
+            gone: Gone::default(),
+            start,
+        };
         for stored in stored.down.into_iter().take(DOWN_MAX) {
+            services.down_since_ms.insert(stored.node, stored.since_ms);
             let of_service = services.recalled.entry(stored.service.as_str().into()).or_default();
             of_service.push(Recalled { stored, is_confirmed: false });
         }
@@ -303,6 +311,7 @@ impl Services {
 
     /// Forgets what no longer holds. Comes before each question.
     pub(in crate::agent) fn review(&mut self, node: &Node, now: Now) {
+        self.down_since_ms.retain(|id, _| node.member(*id).is_none_or(|member| member.status == Status::Down));
         let mut known: Option<Vec<KnownMember>> = None;
         for Recalled { stored, is_confirmed } in self.recalled.values_mut().flatten() {
             let is_over = match node.member(stored.node) {
@@ -344,12 +353,18 @@ impl Services {
         self.gone.tidy(now.unix_ms, |service| is_in_use(service) || self.recalled.contains_key(service));
     }
 
+    /// Since when a member that is down has been so.
+    pub(in crate::agent) fn down_since_ms(&self, member: &Member) -> u64 {
+        self.down_since_ms.get(&member.swim.identity.id).copied().unwrap_or(member.since_ms)
+    }
+
     /// What the next process has to know.
     pub(in crate::agent) fn to_store(&self, node: &Node) -> Outages {
         let mut down: Vec<_> = self.recalled.values().flatten().map(|recalled| recalled.stored.clone()).collect();
         if node.count_by_status().get(&Status::Down).is_some_and(|count| *count > 0) {
             let members = node.members().into_iter().filter(|member| member.status == Status::Down);
-            let since: BTreeMap<_, _> = members.map(|member| (member.swim.identity.id, member.since_ms)).collect();
+            let since: BTreeMap<_, _> =
+                members.map(|member| (member.swim.identity.id, self.down_since_ms(&member))).collect();
             for (name, service) in &self.by_name {
                 let mut owners: Vec<_> =
                     service.monitored_owners().filter_map(|owner| since.get_key_value(&owner)).collect();
@@ -399,7 +414,7 @@ impl Services {
         for Recalled { stored, .. } in self.recalled.values().flatten() {
             let tally = tallies.entry(stored.service.as_str()).or_default();
             tally.has_only_tasks = false;
-            if !tally.count_absent(stored.node, absent, stored.endpoints.into(), Some(stored.since_ms)) {
+            if !tally.count_absent(stored.node, absent, stored.endpoints.into()) {
                 tally.not_judged += usize::from(stored.endpoints);
             }
         }
@@ -413,12 +428,12 @@ impl Services {
             match absent.0.get(owner) {
                 None => tally.usable += 1,
                 Some(Absence::Suspect) => tally.last_resort += 1,
-                Some(_) if *is_monitored => _ = tally.count_absent(*owner, absent, 1, None),
+                Some(_) if *is_monitored => _ = tally.count_absent(*owner, absent, 1),
                 Some(_) => {}
             }
         }
         for (name, Unhealthy { since, onset }) in &service.unhealthy {
-            if tally.count_absent(name.owner, absent, 1, None) {
+            if tally.count_absent(name.owner, absent, 1) {
                 continue;
             }
             let age = now - *since;

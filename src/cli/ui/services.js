@@ -20,7 +20,7 @@ import { counted, natural, number } from "./words.js";
 const stripOf = ({ name, instances }) => strip(timelineOfService(name, instances.map(instance => instance.key)), { view: "service", name }, name);
 
 /** @param {Service} service */
-const usable = ({ instances }) => instances.length === 0 ? "no endpoint known" : `${number(inState(instances, "usable").length)} of ${number(instances.length)} usable`;
+const usable = ({ instances }) => instances.length === 0 ? "no endpoint" : `${number(inState(instances, "usable").length)} of ${number(instances.length)} usable`;
 
 /**
  * Elsewhere, `gone` is the grey word for an object that was removed.
