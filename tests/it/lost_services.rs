@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
 use std::process::Stdio;
 
 use gossipd::api::{FindingCode, RegisteredState, ServicesReport};
@@ -11,9 +12,10 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Node, Running, drain_last_endpoint, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output,
-    wait_for_status,
+    GOSSIPD, Node, Running, drain_last_endpoint, start_cluster, start_cluster_on_fixed_ports, wait_for,
+    wait_for_output, wait_for_status,
 };
+use crate::released_programs::released_programs;
 
 fn report(node: &Node) -> ServicesReport {
     serde_json::from_str(&node.get("/v1/status/services").body).unwrap()
@@ -125,6 +127,19 @@ fn service_on_a_node_that_is_down_ends_with_the_removal_of_that_node() {
 }
 
 #[test]
+fn service_on_a_node_that_is_down_ends_when_that_node_is_forgotten() {
+    let mut nodes = cluster_that_recalls_ledger(&[]);
+    for node in &mut nodes[..2] {
+        node.set_config("[protocol]\ndown_retention_s = 3");
+    }
+    restart_in_turn(&mut nodes[..2]);
+    for node in &nodes[..2] {
+        wait_for_services(node, "");
+        wait_for_end_in_history(node);
+    }
+}
+
+#[test]
 fn service_is_gone_if_its_node_returns_without_it() {
     let mut nodes = cluster_that_recalls_ledger(&["--check-command", "true"]);
     wait_for_services(&nodes[0], "ledger Down");
@@ -162,6 +177,18 @@ fn crashed_service_is_gone_on_each_node_also_after_a_restart_until_it_has_an_end
     add(&nodes[0], "queue", &[]);
     wait_for_services(&nodes[1], "queue Ready");
     assert_eq!(nodes[1].metric("gossipd_service_gone{service=\"queue\"}"), None);
+}
+
+#[test]
+fn service_whose_lease_ends_is_gone() {
+    let nodes = start_cluster(&["a", "b"]);
+    let mut add = nodes[1].ctl_command(&["endpoint", "add", "queue", "--port", "80", "--check-command", "true"]);
+    let mut add = Running::start(&mut add);
+    wait_for_services(&nodes[0], "queue Ready");
+    add.0.kill().unwrap();
+    for node in &nodes {
+        wait_for_services(node, "queue gone");
+    }
 }
 
 #[test]
@@ -251,6 +278,27 @@ fn damaged_file_of_outages_stops_no_start() {
     node.start();
     wait_for_services(&node, "");
     node.wait_for_log(&["has forgotten which services were down or gone"]);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn released_version_starts_beside_the_file_of_outages_and_leaves_it() {
+    let Some(released) = released_programs() else { return };
+    let mut nodes = cluster_that_recalls_ledger(&[]);
+    add(&nodes[1], "queue", &[]);
+    nodes[1].ctl(&["endpoint", "rm", "--wait", "queue"]).ok();
+    wait_for_services(&nodes[0], "ledger Down, queue gone");
+
+    nodes[0].set_programs(&released);
+    nodes[0].terminate_and_restart();
+    let stored = fs::read_to_string(nodes[0].state_dir().join("outages.json")).unwrap();
+    assert!(stored.contains("ledger") && stored.contains("queue"), "{stored}");
+    add(&nodes[0], "web", &[]);
+    wait_for_services(&nodes[1], "ledger Down, web Ready, queue gone");
+
+    nodes[0].set_programs(Path::new(GOSSIPD).parent().unwrap());
+    nodes[0].terminate_and_restart();
+    wait_for_services(&nodes[0], "ledger Down, web Ready, queue gone");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use testkit::daemons::wait_closely_for;
 
 use crate::fleet::{Family, Fleet, Host, PORT, Stream, can_run_fleet, print_times};
-use crate::harness::{Node, wait_all_ready, wait_for, wait_for_probes, wait_for_status};
+use crate::harness::{Node, wait_all_ready, wait_for, wait_for_output, wait_for_probes, wait_for_status};
 use crate::sandbox;
 
 /// Duration of a fault that must have no effect. In 5 s each node sends about 20 probes. With `GOSSIPD_TEST_LONG` it is
@@ -152,6 +152,8 @@ fn host_with_blocked_udp_is_ready_and_reports_udp_blocked() {
             if member.status == Status::Ready && words.contains("udp-blocked") { Ok(()) } else { Err(words) }
         });
     }
+    let line = format!("TCP only: {} (udp-blocked; ", fleet.hosts[2].node.name);
+    wait_for_output(&fleet.hosts[0].node, &["status"], &line);
     fleet.hosts[2].heals();
     assert_recovers(&fleet, &streams, &[]);
 }
