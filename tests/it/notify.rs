@@ -272,7 +272,8 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
     }
     let node = one_node();
     let hostile = "a/_b_";
-    let labels = json!({ "gossipd.check.failure": "a\r\nBcc: x@example.org\n.\n<http://127.0.0.1|`b`> $(id) <!channel> @all *x*" });
+    // A label has no control characters, but it can have the line breaks of Unicode.
+    let labels = json!({ "gossipd.check.failure": "a\u{2028}\u{2029}Bcc: x@example.org\u{2028}.\u{2028}<http://127.0.0.1|`b`> $(id) <!channel> @all *x*" });
     let set = |state: &str, labels: &Value| {
         let endpoint = json!({ "service": { "name": hostile }, "task": "t", "state": state, "labels": labels });
         let response = node.post("/v1/networks/host/endpoints", &json!({ "set": [endpoint] }).to_string());
