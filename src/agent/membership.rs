@@ -83,7 +83,7 @@ impl Membership {
     }
 
     /// Whether the member list is complete: `joined` in the API.
-    pub(super) fn is_joined(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.event_log.view().joined
     }
 

@@ -398,7 +398,7 @@ impl Daemon {
     /// Returns when a new or resumed member has compared its lists with another node, or when none answers. Before that, programs would
     /// take the lists for complete, and forget the endpoints of all other nodes.
     pub(super) async fn first_sync(&self) {
-        let Some(membership) = self.membership().filter(|membership| !membership.is_joined()) else { return };
+        let Some(membership) = self.membership().filter(|membership| !membership.is_complete()) else { return };
         let left = FIRST_SYNC_DEADLINE.saturating_sub(membership.started.elapsed());
         let synced = async {
             // A node that waits for a late member serves what it has. One that only has a last question to a running member answers after that.

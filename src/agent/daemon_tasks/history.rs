@@ -209,12 +209,12 @@ impl Writer<'_> {
 
     /// Takes a snapshot if there is no cursor, or if this node has heard of all members.
     async fn resume(&mut self) -> io::Result<()> {
-        let (is_joined, has_cursor, me) =
-            (self.membership.is_joined(), self.cursor.is_some(), self.membership.trust.me);
+        let (is_complete, has_cursor, me) =
+            (self.membership.is_complete(), self.cursor.is_some(), self.membership.trust.me);
         let take = move |node: &Node| {
             let listed: BTreeSet<_> = node.members().iter().map(|member| member.swim.identity.id).collect();
             let is_whole =
-                is_joined && node.known_members().iter().all(|known| listed.contains(&known.meta.head.owner));
+                is_complete && node.known_members().iter().all(|known| listed.contains(&known.meta.head.owner));
             (is_whole || !has_cursor).then(|| (node.revision(), snapshot(node, &filter()), is_whole))
         };
         let Ok(Some((revision, items, is_whole))) = self.membership.core.query(take).await else { return Ok(()) };

@@ -208,7 +208,7 @@ impl Server {
     async fn zone(&self, name: &str) -> Option<Arc<Zone>> {
         let membership = self.daemon.membership()?;
         // Read before the lists, so that a part from before the first sync never counts as complete.
-        let (directory, is_partial) = (&membership.core.directory, !membership.is_joined());
+        let (directory, is_partial) = (&membership.core.directory, !membership.is_complete());
         let is_current = |kept: &Kept| kept.is_of(directory, is_partial);
         // The serial number of the zone follows each change.
         let kept = lock(&self.kept)

@@ -88,7 +88,7 @@ pub(in crate::agent) struct MemberFacts {
     /// Members whose clocks are so many milliseconds ahead of this machine's (negative: behind).
     pub(super) clocks: Vec<(String, i64)>,
     /// The lists are complete.
-    pub is_joined: bool,
+    pub is_complete: bool,
     /// A full-state sync has succeeded.
     pub(super) has_synced: bool,
     /// This node is in a new group that waits for its seeds.
@@ -296,7 +296,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         health,
         is_held_down: membership.core.progress().is_held_down,
         clocks,
-        is_joined: membership.is_joined(),
+        is_complete: membership.is_complete(),
         has_synced: membership.core.progress().has_synced,
         is_forming: membership.core.progress().is_forming,
         contact,

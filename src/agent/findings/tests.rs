@@ -38,7 +38,7 @@ fn well() -> MemberFacts {
         is_held_down: false,
         unconfirmed: unconfirmed::Unconfirmed::default(),
         clocks: Vec::new(),
-        is_joined: true,
+        is_complete: true,
         has_synced: false,
         is_forming: false,
         contact: Some(([10, 0, 0, 1], 7946).into()),
@@ -152,7 +152,7 @@ fn cases() -> Vec<(FindingCode, Facts)> {
         (Code::MembersFlapping, facts(|known| known.troubled.flapping = vec![("w2".to_owned(), 3)])),
         (Code::MembersSuspect, facts(|known| known.unconfirmed.suspects = vec!["w2".to_owned()])),
         (Code::ConfigInvalid, facts(|known| known.config_error = Some("unknown key".to_owned()))),
-        (Code::NotSynced, facts(|known| known.is_joined = false)),
+        (Code::NotSynced, facts(|known| known.is_complete = false)),
         (Code::Isolated, sick(Degraded::Isolated)),
         (Code::UdpBlocked, sick(Degraded::UdpBlocked)),
         (Code::Slow, sick(Degraded::Slow)),
@@ -277,7 +277,7 @@ fn finding_about_clocks_says_how_they_differ_as_no_node_knows_which_one_is_right
 fn missing_sync_refers_to_the_finding_that_says_why() {
     let advice = |change: fn(&mut MemberFacts)| {
         let facts = facts(|known| {
-            known.is_joined = false;
+            known.is_complete = false;
             change(known);
         });
         let found = facts.findings().into_iter().find(|finding| finding.code == FindingCode::NotSynced);

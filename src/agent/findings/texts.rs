@@ -109,11 +109,11 @@ impl MemberFacts {
                 "this node is in a new group, and most of its seeds (join.remotes) have not answered: if a cluster already runs there, its nodes and services are missing here",
                 "wait: this ends when the seeds answer, or 60 s after this node has joined",
             ),
-            Code::NotSynced if !self.is_joined && self.has_synced => report(
+            Code::NotSynced if !self.is_complete && self.has_synced => report(
                 "several nodes have just started, and this node has not heard from all members yet: nodes and endpoints may be missing",
                 "wait: this ends when they answer, or 10 s after the first sync; with a longer restart_grace, after that time, up to 60 s",
             ),
-            Code::NotSynced if !self.is_joined => report(
+            Code::NotSynced if !self.is_complete => report(
                 "no sync with another member has succeeded since gossipd started: the list of nodes may be incomplete",
                 match (self.cause_of_refusal(), self.contact) {
                     (Some(cause), _) => format!("do what '{cause}' says: that ends this, too"),
@@ -399,7 +399,7 @@ impl MemberFacts {
                 report(what, format!("start gossipd on one of them; {MOVED_OR_LOST}"))
             }
             // Before the first sync the member list is incomplete.
-            (FindingCode::NoManager, None) if self.is_joined => report(
+            (FindingCode::NoManager, None) if self.is_complete => report(
                 format!("this node knows no manager: {effect}"),
                 format!("start gossipd on a machine that was a manager; {MOVED_OR_LOST}"),
             ),

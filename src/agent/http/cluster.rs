@@ -64,7 +64,7 @@ async fn cluster_info(membership: &Membership) -> Result<ClusterInfo, Problem> {
         advertise_addr: addresses.advertise,
         data_path_addr: addresses.data_path,
         certificate_expires_at: rfc3339(stored.certificate_expires_at_ms),
-        joined: membership.is_joined(),
+        joined: membership.is_complete(),
         managers: managers + usize::from(stored.role == Role::Manager),
         nodes,
         revision,

@@ -85,7 +85,7 @@ async fn health(State(daemon): App, Params(HealthQuery { strict }): Params<Healt
     let degraded = findings.iter().copied().filter(|code| findings::degrades(*code)).collect();
     let (state, joined, score) = match &facts {
         Some(Facts::Outside { .. }) => (ClusterState::Inactive, false, 0),
-        Some(Facts::Inside(known)) => (ClusterState::Active, known.is_joined, known.health.score),
+        Some(Facts::Inside(known)) => (ClusterState::Active, known.is_complete, known.health.score),
         None => (ClusterState::Active, false, 0),
     };
     let health = Health { state, alive: facts.is_some(), joined, score, degraded, findings };
