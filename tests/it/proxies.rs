@@ -248,6 +248,29 @@ fn suspect_primary_stays_in_the_file_and_a_replica_returns_without_waiting_for_t
 }
 
 #[test]
+fn command_for_haproxy_without_a_pid_file_runs_once_more_after_two_runs_in_quick_succession() {
+    let node = Node::started("one");
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "1"]).ok();
+    let (out, runs, go) = (node.dir().join("out"), node.dir().join("runs"), node.dir().join("go"));
+    // The first run lasts until the second change is made, so the second run follows at once.
+    let [out, runs, go] = [&out, &runs, &go].map(|path| path.to_str().unwrap());
+    let exec = format!("grep -c '^ *server ' {out} >>{runs}; until [ -e {go} ]; do sleep 0.05; done");
+    let render = ["render", "--template", "haproxy", "--service", "web", "--output", out, "--exec", &exec];
+    let _running = Running::start(&mut node.ctl_command(&render));
+    let expect_servers = |expected: &str| {
+        wait_for(&format!("runs with these numbers of servers: {expected:?}"), || {
+            let text = std::fs::read_to_string(runs).unwrap_or_default();
+            if text == expected { Ok(()) } else { Err(text) }
+        });
+    };
+    expect_servers("1\n");
+    node.ctl(&["endpoint", "rm", "web"]).ok();
+    std::fs::write(go, "").unwrap();
+    expect_servers("1\n0\n0\n");
+}
+
+#[test]
 fn command_that_failed_at_the_first_run_runs_again_after_a_restart() {
     let node = Node::started("one");
     node.init();

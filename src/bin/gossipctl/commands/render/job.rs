@@ -15,6 +15,7 @@ use gossipd::cli::table::printable;
 use tokio::time::{Instant, sleep};
 
 use super::command::{Exec, USUAL};
+use super::lost_reload::LostReload;
 use crate::api::ProgramReport;
 use crate::client::Client;
 use crate::files::{NewFile, beside, is_special};
@@ -39,6 +40,8 @@ pub(super) struct Job {
     /// When the failed command runs again.
     retry: Option<Instant>,
     pause: Duration,
+    /// `None`: the program drops no reload, or the command waits for it.
+    lost_reload: Option<LostReload>,
     /// The text with which it has failed.
     failed: String,
     /// Why it has failed.
@@ -50,7 +53,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub(super) fn new(output: PathBuf, exec: Option<Exec>) -> Self {
+    pub(super) fn new(output: PathBuf, exec: Option<Exec>, may_lose_reloads: bool) -> Self {
         let (failed, reason) = (String::new(), String::new());
         Self {
             output,
@@ -58,6 +61,7 @@ impl Job {
             sent: None,
             retry: None,
             pause: RETRY_MIN,
+            lost_reload: may_lose_reloads.then(LostReload::default),
             failed,
             reason,
             template_error: None,
@@ -79,10 +83,15 @@ impl Job {
         self.retry
     }
 
-    /// When the next try is due, if the template or the command has failed.
+    /// When the command runs again although the text is the same.
+    fn next_run(&self) -> Option<Instant> {
+        self.retry.or_else(|| self.lost_reload.as_ref()?.repeat())
+    }
+
+    /// When the next try is due, if the template or the command has failed, or a reload may be lost.
     pub(super) fn next_try(&self) -> Option<Instant> {
         // Only a change mends a template. The try renews the report.
-        self.template_error.as_ref().map(|_| Instant::now() + RETRY_MAX).or(self.retry)
+        self.template_error.as_ref().map(|_| Instant::now() + RETRY_MAX).or_else(|| self.next_run())
     }
 
     /// Takes the result of the template. Returns its text; after a failure, the file stays as it is.
@@ -95,9 +104,9 @@ impl Job {
         result.ok()
     }
 
-    /// Whether a failed command is to run again now.
+    /// Whether the command is to run again now.
     pub(super) fn is_due(&self) -> bool {
-        self.retry.is_some_and(|at| at <= Instant::now())
+        self.next_run().is_some_and(|at| at <= Instant::now())
     }
 
     /// Writes the text if it differs, and runs the command if it does or has not succeeded yet. If it fails, the file gets its
@@ -120,11 +129,13 @@ impl Job {
             write(&self.output, text.as_bytes()).map_err(failed)?;
         }
         let is_unfinished = !is_stream && unfinished.exists();
+        let is_repeated = self.retry.is_none() && self.is_due();
         let done = |job: &mut Self| job.sent = is_stream.then(|| text.to_owned());
-        let Some(exec) = self.exec.as_mut().filter(|_| has_changed || is_unfinished) else {
+        let Some(exec) = self.exec.as_mut().filter(|_| has_changed || is_unfinished || is_repeated) else {
             done(self);
             return Ok(());
         };
+        let began = Instant::now();
         let ended = tokio::select! {
             biased;
             ended = exec.run() => ended,
@@ -132,6 +143,7 @@ impl Job {
         };
         let Err(reason) = ended else {
             (self.retry, self.pause) = (None, RETRY_MIN);
+            self.lost_reload.iter_mut().for_each(|lost| lost.ran(began, Instant::now()));
             self.report(client).await;
             let _ = fs::remove_file(&unfinished);
             done(self);

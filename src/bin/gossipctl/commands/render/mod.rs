@@ -12,6 +12,7 @@
 mod command;
 mod confirmation;
 mod job;
+mod lost_reload;
 mod proxy;
 mod returns;
 
@@ -175,6 +176,7 @@ impl Cluster {
 pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
     let RenderArgs { template, output, exec, pid_file, exec_interval, exec_timeout, service, confirm, once } = args;
     let limit = Limit::new(exec_timeout, once);
+    let may_lose_reloads = template == "haproxy" && pid_file.is_none();
     let exec = exec.filter(|command| !command.is_empty()).map(|command| Exec::new(command, pid_file, limit));
     let template = Template::load(&template)?;
     let client = Client::connect(socket).await?;
@@ -191,7 +193,7 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
         return Err(Failure::new(Exit::Usage, "--output - needs --once"));
     }
     let confirmation = if confirm { Some(Confirmation::begin(&client, &output).await?) } else { None };
-    let mut job = Job::new(output, exec);
+    let mut job = Job::new(output, exec, may_lose_reloads);
     let written = cluster.writable(context, &job, None, &service);
     match written {
         Some(_) => job.apply(&text, &client).await?,
