@@ -191,6 +191,11 @@ impl Path {
 pub enum Effect {
     /// All packets are dropped, also those under way.
     Cut,
+    /// The same, and the sender's kernel refuses each connection at once, as with a `blackhole` route.
+    NoRoute {
+        /// The daemon takes the error for trouble of its own machine, and not of the way.
+        seems_local: bool,
+    },
     /// Independent loss.
     Loss {
         /// Parts per million.
@@ -244,6 +249,13 @@ pub enum Effect {
         /// Largest UDP payload that passes.
         bytes: usize,
     },
+}
+
+impl Effect {
+    /// Whether no packet passes.
+    pub const fn is_cut(self) -> bool {
+        matches!(self, Self::Cut | Self::NoRoute { .. })
+    }
 }
 
 /// The link of a host, as `tc tbf` shapes it in each direction.
@@ -379,6 +391,7 @@ impl What {
             Self::Lies { .. } => "lies",
             Self::Net { effect, .. } => match effect {
                 Effect::Cut => "cut",
+                Effect::NoRoute { .. } => "no-route",
                 Effect::Loss { .. } => "loss",
                 Effect::Burst { .. } => "burst",
                 Effect::Delay { .. } => "delay",

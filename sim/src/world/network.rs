@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gossipd::node::RpcError;
 use rand::RngExt;
 use rand::rngs::ChaCha12Rng;
 
@@ -87,7 +88,7 @@ impl NetFault {
     /// Whether this fault drops a packet.
     fn drops(&mut self, from: HostId, to: HostId, len: usize) -> bool {
         match self.effect {
-            Effect::Cut => {
+            Effect::Cut | Effect::NoRoute { .. } => {
                 self.hits += 1;
                 true
             }
@@ -260,7 +261,7 @@ impl Net {
         let cut = self
             .faults
             .iter_mut()
-            .find(|fault| fault.effect == Effect::Cut && (udp || !fault.udp_only) && fault.matcher.matches(from, to));
+            .find(|fault| fault.effect.is_cut() && (udp || !fault.udp_only) && fault.matcher.matches(from, to));
         if let Some(fault) = cut {
             fault.hits += 1;
             return true;
@@ -268,18 +269,25 @@ impl Net {
         false
     }
 
+    /// The error with which a connection from `from` to `to` fails at once. Counts as a hit.
+    pub(crate) fn route_error(&mut self, from: HostId, to: HostId) -> Option<RpcError> {
+        self.faults.iter_mut().filter(|fault| !fault.udp_only && fault.matcher.matches(from, to)).find_map(|fault| {
+            let Effect::NoRoute { seems_local } = fault.effect else { return None };
+            fault.hits += 1;
+            Some(if seems_local { RpcError::NotSent } else { RpcError::Unreachable })
+        })
+    }
+
     /// Whether no cut exists between two hosts, in either direction.
     pub(crate) fn is_open(&self, one: HostId, other: HostId, udp: bool) -> bool {
-        let cuts = |fault: &NetFault| fault.effect == Effect::Cut && (udp || !fault.udp_only);
+        let cuts = |fault: &NetFault| fault.effect.is_cut() && (udp || !fault.udp_only);
         let matches = |fault: &NetFault| fault.matcher.matches(one, other) || fault.matcher.matches(other, one);
         !self.faults.iter().any(|fault| cuts(fault) && matches(fault))
     }
 
     /// Whether a cut drops all packets from `from` to `to`.
     pub(crate) fn drops_all(&self, from: HostId, to: HostId) -> bool {
-        self.faults
-            .iter()
-            .any(|fault| fault.effect == Effect::Cut && !fault.udp_only && fault.matcher.matches(from, to))
+        self.faults.iter().any(|fault| fault.effect.is_cut() && !fault.udp_only && fault.matcher.matches(from, to))
     }
 
     /// Whether no fault has affected any packet since that time.
@@ -301,7 +309,7 @@ impl Net {
 
     /// The ids of all present cuts.
     pub(crate) fn cuts(&self) -> impl Iterator<Item = u64> {
-        self.faults.iter().filter(|fault| fault.effect == Effect::Cut).map(|fault| fault.id)
+        self.faults.iter().filter(|fault| fault.effect.is_cut()).map(|fault| fault.id)
     }
 
     /// An id for a cut without a plan.

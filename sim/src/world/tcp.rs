@@ -57,6 +57,11 @@ impl World {
             self.hit(client, &[HostFault::NoDescriptors]);
             return self.schedule(self.now_us(), SimEvent::NotSent { connection });
         }
+        match self.hosts.at(to).and_then(|server| self.net.route_error(client, server)) {
+            Some(RpcError::NotSent) => return self.schedule(self.now_us(), SimEvent::NotSent { connection }),
+            Some(_) => return self.schedule(self.now_us(), SimEvent::ConnectTimeout { connection }),
+            None => {}
+        }
         self.schedule(deadline_us, SimEvent::RpcTimeout { connection });
         if timeout > CONNECT_DEADLINE {
             self.schedule(self.now_us() + micros(CONNECT_DEADLINE), SimEvent::ConnectTimeout { connection });
