@@ -35,6 +35,7 @@ pub(super) enum FaultKind {
     Split,
     OneWay,
     BrokenLink,
+    NoRoute,
     UdpBlocked,
     Loss,
     Delay,
@@ -46,7 +47,7 @@ pub(super) enum FaultKind {
 
 impl FaultKind {
     /// The kinds that real clusters have most often are in it twice.
-    pub(super) const ALL: [Self; 30] = [
+    pub(super) const ALL: [Self; 31] = [
         Self::Loss,
         Self::Kill,
         Self::AnnouncedRestart,
@@ -70,6 +71,7 @@ impl FaultKind {
         Self::Split,
         Self::OneWay,
         Self::BrokenLink,
+        Self::NoRoute,
         Self::UdpBlocked,
         Self::Loss,
         Self::Delay,
@@ -81,12 +83,11 @@ impl FaultKind {
 }
 
 impl Draft {
-    /// Adds faults within `time`. Some of them may last until `calm_until_us`.
-    pub(super) fn storm(&mut self, time: &Range<u64>, calm_until_us: u64) {
+    /// Adds faults within `time`. So many percent of the first faults last until `calm_until_us`.
+    pub(super) fn storm(&mut self, time: &Range<u64>, lasting_percent: u32, calm_until_us: u64) {
         let mut kinds = self.fault_kinds.clone();
         kinds.shuffle(&mut self.rng);
         kinds.truncate(self.one_of(&[1, 2, usize::MAX]));
-        let lasting_percent = self.one_of(&[0, 30, 70]);
         // The deadlines for a single fault are the tightest.
         let count = if self.chance(30) { 1 } else { self.around(2..12) };
         let mut hosts = Vec::new();
@@ -141,7 +142,7 @@ impl Draft {
         at_us
     }
 
-    fn fault_of_kind(&mut self, kind: FaultKind, hosts: Vec<usize>, time: Range<u64>) {
+    pub(super) fn fault_of_kind(&mut self, kind: FaultKind, hosts: Vec<usize>, time: Range<u64>) {
         let first = hosts.first().copied().unwrap_or_default();
         let restart = |disk, announce_s| What::Kill { disk, new_address: false, announce_s };
         let what = match kind {
@@ -198,6 +199,7 @@ impl Draft {
         let ppm = u32::try_from(self.within(50_000..800_000)).unwrap_or(PPM);
         let effect = match (kind, self.below(6)) {
             (FaultKind::BrokenLink, _) => return self.broken_link(both, time),
+            (FaultKind::NoRoute, _) => self.no_route(),
             (FaultKind::Loss, 0..4) => Effect::Loss { ppm },
             (FaultKind::Loss, _) => Effect::Burst { enter_ppm: 50_000, leave_ppm: 100_000, bad_ppm: ppm },
             (FaultKind::Delay, 0..4) => Effect::Delay { delay_us: self.around(MS..SECOND_US), jitter_us: 20 * MS },
@@ -214,6 +216,11 @@ impl Draft {
         self.add_varied(What::Net { path, effect }, hosts, time);
     }
 
+    /// The errors of a `blackhole` route, or of a firewall that refuses to send.
+    pub(super) fn no_route(&mut self) -> Effect {
+        Effect::NoRoute { seems_local: self.chance(50) }
+    }
+
     /// Two hosts, or their regions, do not reach each other. No host is sick.
     fn broken_link(&mut self, both: bool, time: Range<u64>) {
         let one = self.any_host();
@@ -224,7 +231,8 @@ impl Draft {
             (0..self.nodes).filter(|next| *next == host || is_with(next)).collect()
         };
         let path = Path { from: side(one), to: side(other), both, ..Path::default() };
-        self.add_varied(What::Net { path, effect: Effect::Cut }, Vec::new(), time);
+        let effect = if self.fault_kinds.contains(&FaultKind::NoRoute) { self.no_route() } else { Effect::Cut };
+        self.add_varied(What::Net { path, effect }, Vec::new(), time);
     }
 
     /// A disk that takes no write does no harm. So the node on `host` often has to store something: endpoints or spec entries as the trouble

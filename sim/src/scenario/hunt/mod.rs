@@ -4,18 +4,21 @@
 //! bugs, as each kind undoes what another kind builds up (Groce et al.: *Swarm Testing*, 2012).
 //!
 //! A run has rounds. Each round is a storm and then a calm, which outlasts the deadlines of `world::promises`. Work at the end of
-//! the calm has to take effect at once.
+//! the calm has to take effect at once. In one round at least, a node dies for longer than these deadlines. The run ends with a calm
+//! without any fault, after which all lists and disks are compared.
 //!
 //! | module | draws |
 //! |---|---|
 //! | `cluster` | hosts, regions and constants |
 //! | `faults` | the faults of a storm |
+//! | `lasting` | faults that outlast the deadlines, and the last calm |
 //! | `work` | what operators and programs do |
 //! | `networks` | attaches, and conflicts about addresses |
 //! | `parts` | nothing: the types of a plan that only a hunt has |
 
 mod cluster;
 mod faults;
+mod lasting;
 mod networks;
 pub mod parts;
 mod work;
@@ -49,6 +52,10 @@ struct Draft {
     work_kinds: Vec<WorkKind>,
     /// The share of the faults that are aimed.
     aimed_percent: u32,
+    /// A manager may demote or remove another manager, which begins a CA rotation.
+    may_rotate: bool,
+    /// A round has had a death that outlasts the deadlines.
+    has_death: bool,
     /// When the last fault or piece of work begins.
     last_us: u64,
     /// The id of the last fault or write load.
@@ -57,73 +64,118 @@ struct Draft {
 
 /// Fills a plan that has neither hosts nor events.
 pub(super) fn draw(plan: Plan) -> Plan {
-    let rng = RngStreams::new(plan.seed).named(Purpose::RandomFaults, "hunt");
-    let (fault_kinds, work_kinds) = (Vec::new(), Vec::new());
-    let mut draft = Draft {
-        rng,
-        plan,
-        hunt: Hunt::default(),
-        nodes: 0,
-        managers: 0,
-        fault_kinds,
-        work_kinds,
-        aimed_percent: 0,
-        last_us: 0,
-        last_id: 0,
-    };
+    let mut rng = RngStreams::new(plan.seed).named(Purpose::RandomFaults, "hunt");
+    loop {
+        let mut draft = Draft::new(rng, plan.clone());
+        let span_us = draft.draw_run();
+        // Rarely, a small cluster has lost too many members before any of them could die.
+        if !draft.has_death {
+            rng = draft.rng;
+            continue;
+        }
 
-    // Long runs are small, and outlast session keys and retention times.
-    let is_long = draft.chance(6);
-    draft.draw_cluster(is_long);
-    draft.work_kinds = draft.some_of(&WorkKind::ALL);
-    draft.fault_kinds = draft.some_of(&FaultKind::ALL);
-    draft.keep_compatible_kinds();
-    draft.aimed_percent = draft.one_of(&[0, 20, 80]);
-
-    let settle_us = Deadlines::new(&draft.plan.config(), &draft.plan.network).settle_us;
-    draft.first_work();
-    let mut at_us = if draft.chance(50) { settle_us + SECOND_US } else { draft.within(0..3 * SECOND_US) };
-    let rounds = match draft.nodes {
-        _ if is_long => draft.within(6..9),
-        ..10 => draft.within(1..4),
-        _ => 1,
-    };
-    for _ in 0..rounds {
-        at_us = draft.round(at_us, settle_us);
+        let Draft { plan, hunt, .. } = draft;
+        // No host has to agree at the end: `world::promises` knows which hosts can.
+        let recovery = Recovery { at_us: span_us, within_us: 0, mode: Mode::Core, core: Vec::new() };
+        return Plan { span_us, matrices_us: vec![span_us], recovery, hunt: Some(hunt), ..plan };
     }
+}
 
-    draft.contest_addresses();
-    let Draft { plan, hunt, .. } = draft;
-    // No host has to agree at the end: `world::promises` knows which hosts can.
-    let recovery = Recovery { at_us, within_us: 0, mode: Mode::Core, core: Vec::new() };
-    Plan { span_us: at_us, matrices_us: vec![at_us], recovery, hunt: Some(hunt), ..plan }
+/// What a round is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Theme {
+    Storm,
+    Repetition,
+    Partition,
+    LateNetwork,
 }
 
 impl Draft {
-    /// Adds a storm and a calm. Returns when the calm ends.
-    fn round(&mut self, at_us: u64, settle_us: u64) -> u64 {
-        let is_repetition = self.chance(22);
-        let storm = at_us..if is_repetition {
-            self.repetition(at_us)
-        } else {
-            at_us + self.around(2 * SECOND_US..16 * SECOND_US)
+    fn new(rng: ChaCha12Rng, plan: Plan) -> Self {
+        Self {
+            rng,
+            plan,
+            hunt: Hunt::default(),
+            nodes: 0,
+            managers: 0,
+            fault_kinds: Vec::new(),
+            work_kinds: Vec::new(),
+            aimed_percent: 0,
+            may_rotate: true,
+            has_death: false,
+            last_us: 0,
+            last_id: 0,
+        }
+    }
+
+    /// Returns the length of the run.
+    fn draw_run(&mut self) -> u64 {
+        // Long runs are small, and outlast session keys and retention times.
+        let is_long = self.chance(6);
+        self.draw_cluster(is_long);
+        self.work_kinds = self.some_of(&WorkKind::ALL);
+        self.fault_kinds = self.some_of(&FaultKind::ALL);
+        self.keep_compatible_kinds();
+        self.aimed_percent = self.one_of(&[0, 20, 80]);
+
+        let deadlines = Deadlines::new(&self.plan.config(), &self.plan.network);
+        self.first_work();
+        let mut at_us = if self.chance(50) { deadlines.settle_us + SECOND_US } else { self.within(0..3 * SECOND_US) };
+        let rounds = match self.nodes {
+            _ if is_long => self.within(6..9),
+            ..10 => self.within(1..4),
+            _ => 1,
         };
-        let settled_us = storm.end + settle_us + SECOND_US;
+        for left in (1..=rounds).rev() {
+            let needs_death = !self.has_death && self.within(0..left) == 0;
+            at_us = self.round(at_us, deadlines, needs_death);
+        }
+
+        self.contest_addresses();
+        self.last_calm(at_us, deadlines)
+    }
+
+    /// Adds a storm and a calm. Returns when the calm ends.
+    fn round(&mut self, at_us: u64, deadlines: Deadlines, needs_death: bool) -> u64 {
+        let theme = match self.below(100) {
+            0..20 => Theme::Repetition,
+            20..28 => Theme::LateNetwork,
+            // A node that is cut off could not watch the death.
+            28..48 if !needs_death && self.nodes > 2 => Theme::Partition,
+            _ => Theme::Storm,
+        };
+        let storm = at_us..match theme {
+            Theme::Storm => at_us + self.around(2 * SECOND_US..16 * SECOND_US),
+            Theme::Partition => at_us + self.within(4 * SECOND_US..14 * SECOND_US),
+            Theme::Repetition => self.repetition(at_us),
+            Theme::LateNetwork => self.late_network(at_us),
+        };
+        let settled_us = storm.end + deadlines.settle_us + SECOND_US;
         let busy = settled_us..settled_us + self.within(SECOND_US..3 * SECOND_US);
         let end_us = busy.end + self.within(4 * SECOND_US..8 * SECOND_US);
 
         for _ in 0..self.below(4) {
             self.work(&storm);
         }
-        if !is_repetition {
-            self.storm(&storm, end_us);
+        let lasting_percent = if needs_death { 0 } else { self.one_of(&[0, 30, 70]) };
+        match theme {
+            Theme::Storm => self.storm(&storm, lasting_percent, end_us),
+            Theme::Partition => self.partition(&storm, end_us),
+            Theme::Repetition | Theme::LateNetwork => {}
         }
-        for (time, most) in [(storm, 14), (busy, 6)] {
+        for (time, most) in [(&storm, 14), (&busy, 6)] {
             for _ in 0..self.below(most) {
-                self.work(&time);
+                self.work(time);
             }
         }
-        end_us
+
+        if needs_death || self.chance(15) {
+            let died_us = self.death(&storm, end_us, deadlines);
+            self.has_death |= needs_death && died_us.is_some();
+            return died_us.unwrap_or(end_us);
+        }
+        let is_calm = self.plan.faults.iter().all(|fault| fault.until_us.is_none_or(|us| us < settled_us));
+        if is_calm && self.plan.network.loss_ppm == 0 { self.single_failure(end_us, deadlines) } else { end_us }
     }
 
     /// A liar could sign in the name of its clone. Nodes that trust other CAs refuse each other for good, so a rotation excludes what makes a node miss it. Liars and forgers
@@ -132,9 +184,15 @@ impl Draft {
         if self.fault_kinds.contains(&FaultKind::Clone) {
             self.fault_kinds.retain(|kind| *kind != FaultKind::Lies);
         }
-        if self.work_kinds.contains(&WorkKind::CaRotation) {
-            self.fault_kinds
-                .retain(|kind| !matches!(kind, FaultKind::Lies | FaultKind::ForgedSpecs | FaultKind::Clone));
+        let is_rival = |kind: &FaultKind| matches!(kind, FaultKind::Lies | FaultKind::ForgedSpecs | FaultKind::Clone);
+        let has_rival = self.fault_kinds.iter().any(is_rival)
+            || self.plan.forget_after_us.is_some()
+            || self.hunt.constants.retention_s.is_some();
+        let demotes = self.work_kinds.iter().any(|kind| matches!(kind, WorkKind::Roles | WorkKind::Removal));
+
+        self.may_rotate = self.work_kinds.contains(&WorkKind::CaRotation) || demotes && (!has_rival || self.chance(50));
+        if self.may_rotate {
+            self.fault_kinds.retain(|kind| !is_rival(kind));
             (self.plan.forget_after_us, self.hunt.constants.retention_s) = (None, None);
         }
     }

@@ -221,6 +221,15 @@ impl Draft {
 
     fn set_all(&mut self, by: usize, subjects: Vec<usize>, at_us: u64, setting: SpecSetting) {
         let (by, wait_for_acks) = (vec![by], self.chance(50));
+        // Without a rotation, managers only step down themselves, and operators remove only nodes that have never been managers.
+        let may_be_manager =
+            self.work_kinds.contains(&WorkKind::Roles) || subjects.iter().any(|host| *host < self.managers);
+        let by = match setting {
+            _ if self.may_rotate => by,
+            SpecSetting::Role { to: Role::Worker } => subjects.clone(),
+            SpecSetting::Remove if may_be_manager => return,
+            _ => by,
+        };
         self.plan.operator_actions.push(OperatorAction { at_us, by, subjects, reason: None, wait_for_acks, setting });
     }
 

@@ -9,6 +9,10 @@ const SECOND_US: u64 = 1_000_000;
 pub(super) const RPC_US: u64 = 10 * SECOND_US;
 /// A node may take a new generation once in 4.5 s, and the news takes a moment.
 const RETURN_US: u64 = 5 * SECOND_US;
+/// A member of which a probe has had no sign for this time is suspect, unless twice `alone_timeout` is longer.
+const UNHEARD_US: u64 = 10 * SECOND_US;
+/// A node sends a heartbeat to each of 20 members within this time.
+const TURN_US: u64 = 5 * SECOND_US;
 /// Nodes look for old members this often.
 pub(super) const REAP_US: u64 = 10 * SECOND_US;
 /// A verdict takes three rounds: before the suspicion, to confirm it, and after it. Each waits for the target and for a far prober, with
@@ -28,6 +32,8 @@ pub(crate) struct Deadlines {
     pub(crate) suspect_us: u64,
     /// Until they list a silent machine as down.
     pub(crate) down_us: u64,
+    /// Until a node suspects a member of which it has no sign, whatever keeps it from a verdict. The member's turn has to come first.
+    pub(crate) unheard_us: u64,
 }
 
 impl Deadlines {
@@ -42,6 +48,7 @@ impl Deadlines {
             spread_us: if network.loss_ppm == 0 { SECOND_US / 2 + far_us } else { settle_us },
             suspect_us: SECOND_US + far_us,
             down_us: SECOND_US + micros(config.late_answer) + far_us,
+            unheard_us: UNHEARD_US.max(2 * micros(config.alone_timeout)) + TURN_US + far_us,
         }
     }
 }

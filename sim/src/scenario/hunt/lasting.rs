@@ -1,0 +1,157 @@
+//! Draws faults that outlast the deadlines of `world::promises`, and the stories that need them.
+//!
+//! Most faults of a storm end before any deadline has passed. A node that never decides looks healthy in such a run.
+
+use std::ops::Range;
+
+use gossipd::node::micros;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use super::faults::FaultKind;
+use super::{Draft, MS, SECOND_US};
+use crate::scenario::plan::{Disk, Effect, Fault, Path, SpecSetting, What};
+use crate::world::promises::deadlines::Deadlines;
+
+/// Faults with which a node still answers in some way. Blocked UDP is the most frequent of them in real clusters.
+const ILLNESSES: [FaultKind; 9] = [
+    FaultKind::UdpBlocked,
+    FaultKind::UdpBlocked,
+    FaultKind::UdpBlocked,
+    FaultKind::Loss,
+    FaultKind::Delay,
+    FaultKind::Overload,
+    FaultKind::Link,
+    FaultKind::Disk,
+    FaultKind::Clock,
+];
+/// Faults with which it may not.
+const SILENCES: [FaultKind; 5] =
+    [FaultKind::Pause, FaultKind::Freeze, FaultKind::OneWay, FaultKind::Split, FaultKind::NoRoute];
+
+const KILL: What = What::Kill { disk: Disk::Intact, new_address: false, announce_s: None };
+const CRASH: What = What::Crash { disk: Disk::Intact, new_address: false };
+
+impl Draft {
+    /// The hosts that are members at that time and have their ids for themselves, in a random order.
+    fn lasting_members(&mut self, at_us: u64) -> Vec<usize> {
+        let plan = &self.plan;
+        let is_lost = |host: &usize| {
+            let removals = plan.operator_actions.iter().filter(|action| action.setting == SpecSetting::Remove);
+            removals.flat_map(|action| &action.subjects).any(|subject| subject == host)
+                || plan.faults.iter().any(|fault| fault.until_us.is_none() && fault.hosts.contains(host))
+                || plan.hosts.iter().any(|other| other.clone_of == Some(*host))
+                || plan.hosts.get(*host).is_some_and(|host| host.start_us + SECOND_US > at_us)
+        };
+        let mut hosts: Vec<_> = (0..self.nodes).filter(|host| !is_lost(host)).collect();
+        hosts.shuffle(&mut self.rng);
+        hosts
+    }
+
+    /// A node dies as `storm` ends, and other nodes may be sick for the whole round. Returns when the round ends, which is no earlier than
+    /// `end_us`; none: no node could watch the death.
+    pub(super) fn death(&mut self, storm: &Range<u64>, end_us: u64, deadlines: Deadlines) -> Option<u64> {
+        let members = self.lasting_members(storm.end);
+        let [victim, _witness, third @ ..] = members.as_slice() else { return None };
+        // The nodes that the storm has stopped have to hear of the victim first.
+        let at_us = storm.end + self.within(SECOND_US..3 * SECOND_US);
+        let silence_us = deadlines.unheard_us.max(deadlines.settle_us + micros(self.plan.config().alone_timeout));
+        let end_us = end_us.max(at_us + silence_us + SECOND_US);
+
+        let round = storm.start..end_us;
+        match (third, self.below(10)) {
+            // The firewall of each machine lets in only TCP.
+            (_, 0) => self.cut(&members, &members, Effect::Cut, true, round),
+            ([sick, _, ..], 1..3) => self.one_fault_of(&SILENCES, *sick, round),
+            ([sick, ..], 1..7) => self.one_fault_of(&ILLNESSES, *sick, round),
+            _ => {}
+        }
+
+        let is_for_good = third.len() > 1 && self.chance(30);
+        let what = if self.chance(60) { CRASH } else { KILL };
+        let until_us = (!is_for_good).then_some(end_us);
+        let fault = Fault { id: self.next_id(), at_us, until_us, hosts: vec![*victim], flap: None, what };
+        self.plan.faults.push(fault);
+        Some(end_us)
+    }
+
+    fn one_fault_of(&mut self, kinds: &[FaultKind], host: usize, time: Range<u64>) {
+        let kind = self.one_of(kinds);
+        self.fault_of_kind(kind, vec![host], time);
+    }
+
+    /// The only failure of a settled cluster begins at `at_us`, and outlasts the times of the profile. Returns when it ends.
+    pub(super) fn single_failure(&mut self, at_us: u64, deadlines: Deadlines) -> u64 {
+        let members = self.lasting_members(at_us);
+        let [victim, _, _, ..] = members.as_slice() else { return at_us };
+        let (what, limit_us) = match self.below(8) {
+            0..3 => (CRASH, deadlines.down_us),
+            3..5 => (KILL, deadlines.suspect_us),
+            5..7 => (What::Freeze, deadlines.down_us),
+            _ => (What::Pause, deadlines.down_us + micros(self.plan.config().unresponsive_timeout)),
+        };
+        let until_us = at_us + limit_us + 300 * MS;
+        self.add(what, vec![*victim], at_us..until_us);
+        until_us
+    }
+
+    /// Drops the packets between two sets of hosts. Those of `one` count as sick.
+    fn cut(&mut self, one: &[usize], other: &[usize], effect: Effect, udp_only: bool, time: Range<u64>) {
+        let path = Path { from: one.to_vec(), to: other.to_vec(), both: true, udp_only, ..Path::default() };
+        self.add(What::Net { path, effect }, one.to_vec(), time);
+    }
+
+    /// A cut that is silent, or that each connection notices at once.
+    fn any_cut(&mut self) -> Effect {
+        if self.chance(50) { Effect::Cut } else { self.no_route() }
+    }
+
+    /// Two sites lose each other for `time`. The smaller site may restart at the end of `storm`, when it has given up the larger site.
+    pub(super) fn partition(&mut self, storm: &Range<u64>, end_us: u64) {
+        let mut hosts: Vec<_> = (0..self.nodes).collect();
+        hosts.shuffle(&mut self.rng);
+        let size = (self.nodes / 2).min(self.one_of(&[1, 2, 2, usize::MAX]));
+        let (minority, majority) = hosts.split_at(size);
+        let effect = self.any_cut();
+        self.cut(minority, majority, effect, false, storm.start..end_us);
+
+        if self.chance(60) {
+            let what = if self.chance(70) { KILL } else { CRASH };
+            let off_us = self.around(20 * MS..SECOND_US);
+            self.add(what, minority.to_vec(), storm.end - off_us..storm.end);
+        }
+    }
+
+    /// All machines start at about `at_us`, as after a power cut, and their switch starts much later. Returns when the last port is up.
+    pub(super) fn late_network(&mut self, at_us: u64) -> u64 {
+        let all: Vec<_> = (0..self.nodes).collect();
+        let started_us = at_us + self.around(20 * MS..2 * SECOND_US);
+        let what = if self.chance(50) { KILL } else { CRASH };
+        self.add(what, all.clone(), at_us..started_us);
+
+        let up_us = started_us + self.within(6 * SECOND_US..18 * SECOND_US);
+        let effect = self.any_cut();
+        self.cut(&all, &all, effect, false, at_us..up_us);
+        let last_us = up_us + self.around(200 * MS..8 * SECOND_US);
+        let last: Vec<_> = all.choose(&mut self.rng).copied().into_iter().collect();
+        self.cut(&last, &all, effect, false, at_us..last_us);
+        last_us
+    }
+
+    /// Ends all work and all faults that can end, and returns when the lists can be compared.
+    pub(super) fn last_calm(&mut self, at_us: u64, deadlines: Deadlines) -> u64 {
+        let plan = &mut self.plan;
+        let faults = plan.faults.iter().map(|fault| fault.until_us.unwrap_or(fault.at_us));
+        let loads = plan.write_loads.iter().map(|load| load.until_us.unwrap_or(load.at_us));
+        let actions = plan.operator_actions.iter().map(|action| action.at_us);
+        let calls = self.hunt.calls.iter().map(|call| call.at_us);
+        let starts = plan.hosts.iter().map(|host| host.start_us);
+        let calm_us = faults.chain(loads).chain(actions).chain(calls).chain(starts).fold(at_us, u64::max);
+        for outage in plan.services.iter_mut().flat_map(|services| &mut services.outages) {
+            outage.until_us = outage.until_us.min(calm_us).max(outage.at_us);
+        }
+
+        // Programs register again, and a rotation goes on. Then their changes have to spread.
+        let queue_us = plan.operator_actions.len() as u64 * 10 * MS;
+        calm_us + queue_us + (deadlines.settle_us + 4 * SECOND_US).max(deadlines.spread_us + 11 * SECOND_US)
+    }
+}
