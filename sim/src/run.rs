@@ -682,6 +682,7 @@ impl Run {
         let after_end_us = self.plan.span_us + 1;
         self.request_meter.measure_before(after_end_us, &self.plan, &mut self.world, &mut self.measured.requests);
         self.measured.agrees_at_end = self.agrees();
+        self.world.audit_at_end();
         self.world.check_all();
         self.world.hosts().for_each(|host| self.world.reach_by_counters(host));
         let (hosts, are_all) = match self.plan.recovery.mode {

@@ -7,11 +7,13 @@
 //! * `streams`: what local watchers receive;
 //! * `revivals`: whether a dead endpoint becomes usable again;
 //! * `answers`: whether what nodes say about services agrees with what runs;
-//! * `resources`: sizes, queues and traffic.
+//! * `resources`: sizes, queues and traffic;
+//! * `excuses`: the reasons for which a broken promise is no violation.
 //!
 //! The rules that only a hunt has are in `world::promises`. Bounds on figures are part of a scenario (`results::metrics`).
 
 mod answers;
+mod excuses;
 mod membership;
 mod resources;
 mod revivals;
@@ -19,10 +21,13 @@ mod specs;
 mod streams;
 mod tables;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::node::Config;
 
+pub(crate) use self::excuses::Excuse;
+pub use self::excuses::{EXCUSE_PREFIX, EXCUSES};
 pub use self::membership::StatusTransition;
 pub(crate) use self::resources::open_waits;
 pub(crate) use self::specs::{maybe as maybe_entry, words as entry_words};
@@ -89,6 +94,7 @@ rules! {
     Late: "a failure, a wait and the end of a service show within the time that the constants give",
     Early: "no member is suspected, down or forgotten without a reason, or before the time of the profile",
     Rest: "a cluster without changes has its lists on its disks, and sends little",
+    Claims: "a node says that it is isolated, not joined or muted only while the world gives it a reason",
     D1: "every crash is detected by every healthy node",
     D3: "without loss and slow nodes, no healthy node is suspected",
     D7: "an isolated node reports this, and suspects no healthy node",
@@ -113,6 +119,8 @@ struct Entry {
 pub struct Checks {
     protocol: Protocol,
     entries: Vec<Entry>,
+    /// How often each excuse has applied. Rules ask for excuses while they only read the world.
+    excused: RefCell<BTreeMap<Excuse, u64>>,
     datagram_bytes_max: usize,
     /// Hosts whose node id another host has too.
     clones: BTreeSet<HostId>,
@@ -129,6 +137,7 @@ impl Checks {
         Self {
             protocol,
             entries: vec![Entry::default(); RULES.len()],
+            excused: RefCell::default(),
             datagram_bytes_max: match protocol {
                 Protocol::Gossipd => config.datagram_bytes_max,
                 Protocol::Foca => foca_baseline::DATAGRAM_BYTES_MAX,
@@ -187,8 +196,8 @@ impl Checks {
     /// The results of all rules that apply. Optional ones are listed if they were checked or enabled.
     pub fn results(&self) -> Vec<CheckResult> {
         let is_optional = |rule| {
-            use Rule::{Answers, Calm, D1, D3, D7, D8, Early, Late, Rest, Told};
-            matches!(rule, Answers | Told | Calm | Late | Early | Rest | D1 | D3 | D7 | D8)
+            use Rule::{Answers, Calm, Claims, D1, D3, D7, D8, Early, Late, Rest, Told};
+            matches!(rule, Answers | Told | Calm | Late | Early | Rest | Claims | D1 | D3 | D7 | D8)
         };
         RULES
             .iter()

@@ -252,7 +252,7 @@ fn print_results(
         worst = worst.max(Verdict::OutOfBounds);
     }
     let (states, unreached) = report::rare_states(&outcomes);
-    write!(out, "{states}")?;
+    write!(out, "{}{states}", report::judged(&outcomes))?;
     if flags.all_states && !unreached.is_empty() {
         writeln!(out, "states that no run has reached: {}; run more seeds of hunt", unreached.join(" "))?;
         worst = worst.max(Verdict::OutOfBounds);

@@ -10,6 +10,7 @@ pub(crate) mod events;
 pub(crate) mod figures;
 pub(crate) mod grid;
 mod history;
+mod judged;
 mod matrix;
 mod outage;
 mod page;
@@ -24,6 +25,7 @@ mod text;
 pub(crate) mod units;
 
 pub use self::figures::argument;
+pub use self::judged::judged;
 pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
 pub use self::rare_states::rare_states;

@@ -326,7 +326,7 @@ fn figures(plan: &Plan, world: &World, measured: &Measurements) -> Figures {
     put("conflicts", reporters.len() as u64);
     put("yielded", yielded.len() as u64);
     if plan.hunt.is_some() {
-        world.reached_states().for_each(|(name, count)| put(&name, count));
+        world.reached_states().chain(world.checks().excuse_counts()).for_each(|(name, count)| put(&name, count));
     }
     let counters = world.counters();
     put("buffer_drops", counters.buffer_drops());

@@ -1,8 +1,12 @@
-//! What daemons do about certificates: renewals with a new key, and the steps of a CA rotation (`agent::security::ca_rotation`).
+//! Certificates and CA keys in place of the daemon's `agent::security`: who has which key, and who can issue what to whom.
 //!
-//! Each manager has the key of each CA that it trusts, and a request for a certificate takes no time.
+//! The core decides the steps of a rotation ([`gossipd::driver::Rotation`]). A request to a manager takes no time, and fails only for a cut.
 
-use gossipd::node::{Authorities, CaChange, Command, SpecChange};
+use std::sync::Arc;
+
+use gossipd::driver::{OwnCertificates, Rotation, RotationStep, phase_change, rotates_with_demotion};
+use gossipd::node::{Authorities, CaChange, Command, Node, SpecChange};
+use gossipd::record::Role;
 use gossipd::record::spec::{CaPhase, CaStep, SpecEntry, SpecValue, Subject};
 use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::slot_hash;
@@ -10,10 +14,7 @@ use gossipd::wire::signed_spec::slot_hash;
 use super::World;
 use super::host::HostId;
 use super::rare_states::Rare;
-use super::trust::Trust;
-
-/// A manager begins the next step when all members have followed the last step for this time.
-const SETTLE_US: u64 = 500_000;
+use super::trust::{Reserve, Trust};
 
 impl World {
     /// Whether two hosts accept each other's certificates.
@@ -51,7 +52,7 @@ impl World {
     }
 
     /// Whether `host` still trusts a CA whose rotation had ended when `admitted` got its certificate. Only the last step lets `admitted` accept
-    /// the entries that were signed again (`docs/limits.md`).
+    /// the entries that were signed again.
     pub(super) fn lacks_last_ca_step(&self, host: HostId, admitted: HostId) -> bool {
         self.host(host).trust.trusted.first() < self.host(admitted).trust.trusted.first()
     }
@@ -66,11 +67,28 @@ impl World {
         !self.host(host).trust.trusted.iter().skip(1).all(|ca| has_step(*ca))
     }
 
-    /// A new node gets the CAs of a running manager.
+    /// Whether no running manager with its rights has the key of the newest CA that `host` trusts.
+    pub(super) fn is_new_key_lost(&self, host: HostId) -> bool {
+        let is_keeper = |other: HostId, ca: usize| self.has_ca_key(other, ca) && self.accepts_as_manager(host, other);
+        self.host(host).trust.trusted.last().is_some_and(|ca| !self.running().any(|other| is_keeper(other, *ca)))
+    }
+
+    /// A new node gets the CAs of a running manager, and a new manager their keys.
     pub(super) fn issue_first_certificate(&mut self, host: HostId) {
         let Some(manager) = self.running().find(|other| self.host(*other).is_manager()) else { return };
-        let Trust { trusted, in_use, .. } = self.host(manager).trust.clone();
-        self.host_mut(host).trust = Trust { trusted, in_use, ..Trust::default() };
+        let issuer = &self.host(manager).trust;
+        let (trusted, in_use, ca_keys) = (issuer.trusted.clone(), issuer.in_use, issuer.trusted_keys());
+        self.host_mut(host).trust = Trust { trusted, in_use, ca_keys, ..Trust::default() };
+    }
+
+    /// `issuer` has renewed the certificate of `host`. A manager gets its keys with that certificate.
+    pub(super) fn take_keys(&mut self, host: HostId, issuer: HostId) {
+        let mut keys = self.host(issuer).trust.trusted_keys();
+        let target = self.host_mut(host);
+        keys.append(&mut target.trust.ca_keys);
+        if target.is_manager() {
+            target.trust.ca_keys = keys;
+        }
     }
 
     /// The node on `host` gets a certificate with a new key.
@@ -89,81 +107,176 @@ impl World {
         self.command(host, Command::Certificates { expires_at_ms: 0, ca, reserve_ca });
     }
 
+    // ---- the beginning of a rotation -----------------------------------------------------------------------------
+
     /// An operator begins a rotation, unless this manager knows of a rotation that is under way.
     pub(super) fn rotate_ca(&mut self, host: HostId) {
         if self.host(host).is_manager() && self.node(host).is_some_and(|node| node.authorities().change.is_none()) {
-            let ca = self.cluster.add_ca();
-            self.write_ca_step(host, ca, CaPhase::Trust);
+            let first = self.new_ca(host);
+            // The operator is told of a refusal.
+            let _ = self.change_specs(host, vec![first], false);
         }
     }
 
-    fn write_ca_step(&mut self, host: HostId, ca: usize, phase: CaPhase) {
-        let value = SpecValue::Ca(CaStep { certificate: self.cluster.ca_numbered(ca).certificate().to_vec(), phase });
-        // A step that is refused is tried again.
-        let _ = self.change_specs(
-            host,
-            vec![SpecChange { subject: Subject::Cluster, value, reason: None, deadline_ms: None }],
-            false,
-        );
+    /// Creates a CA whose key only `host` has. Returns the first step of the rotation to it.
+    fn new_ca(&mut self, host: HostId) -> SpecChange {
+        let ca = self.cluster.add_ca();
+        self.host_mut(host).trust.ca_keys.insert(ca);
+        phase_change(self.cluster.ca_numbered(ca).certificate().to_vec(), CaPhase::Trust, None)
     }
+
+    /// Whether the daemon on `host` rotates the CA with a value of this subject.
+    fn takes_rights_of_manager(&self, host: HostId, subject: Subject, value: &SpecValue) -> bool {
+        let (Subject::Node(id), SpecValue::Removed | SpecValue::Role(Role::Worker)) = (subject, value) else {
+            return false;
+        };
+        let listed_role = self.node(host).and_then(|node| node.member(id)?.role());
+        rotates_with_demotion(self.host(host).role(), listed_role, id == self.node_id(host))
+    }
+
+    /// The step that the daemon on `host` adds to these changes. Only in a hunt do daemons follow a rotation.
+    pub(super) fn rotation_with(&mut self, host: HostId, changes: &[SpecChange]) -> Option<SpecChange> {
+        let is_needed = changes.iter().any(|change| self.takes_rights_of_manager(host, change.subject, &change.value));
+        (is_needed && self.promises.are_judged() && !self.host(host).is_paused()).then(|| self.new_ca(host))
+    }
+
+    /// The node on `host` has signed these entries, which are not in force yet.
+    pub(super) fn reach_by_demotion(&mut self, host: HostId, signed: &[Arc<SpecEntry>]) {
+        if signed.iter().any(|entry| self.takes_rights_of_manager(host, entry.subject, &entry.value)) {
+            self.reach(Rare::ManagerDemoted);
+            self.reach_if(Rare::DemotionRotates, signed.iter().any(|entry| matches!(entry.value, SpecValue::Ca(_))));
+        }
+    }
+
+    // ---- its steps -----------------------------------------------------------------------------------------------
 
     /// Each daemon follows the present step.
     pub(crate) fn follow_ca_rotation(&mut self) {
         for host in self.hosts() {
             let node = self.node(host).filter(|_| self.cluster.has_several_cas() && !self.host(host).is_paused());
-            let Some(Authorities { trusted, change }) = node.map(gossipd::node::Node::authorities) else { continue };
+            let Some(Authorities { trusted, change }) = node.map(Node::authorities) else { continue };
             let trusted: Vec<_> = trusted.iter().filter_map(|ca| self.cluster.number_of(ca)).collect();
             let latest = trusted.last().copied();
             if self.host(host).trust.trusted != trusted {
                 self.judge_trust(host, &trusted);
                 self.reach_if(Rare::CaRotated, trusted.len() == 1);
-                self.host_mut(host).trust.trusted = trusted;
+                self.host_mut(host).trust.set_trusted(trusted);
                 self.announce_certificate(host);
             }
             match change.zip(latest) {
-                Some((change, latest)) => self.follow_ca_step(host, &change, latest),
-                None => self.host_mut(host).trust.followed = None,
+                Some((change, latest)) => self.take_rotation_steps(host, &change, latest),
+                None => self.host_mut(host).trust.rotation = Rotation::default(),
             }
+            self.sync_keys(host);
         }
     }
 
-    fn follow_ca_step(&mut self, host: HostId, change: &CaChange, latest: usize) {
-        let Trust { in_use, reserve, .. } = self.host(host).trust;
-        // A daemon stores a certificate before it uses it.
-        if in_use != latest && self.disks.is_troubled(host) {
-            return;
-        }
-        if in_use != latest && reserve != Some(latest) {
-            let can_issue =
-                |other: HostId| self.can_issue(other, host) && self.host(other).trust.trusted.contains(&latest);
-            if !self.running().any(can_issue) {
+    fn take_rotation_steps(&mut self, host: HostId, change: &CaChange, ca: usize) {
+        let certificate = self.cluster.ca_numbered(ca).certificate().to_vec();
+        self.reach_if(Rare::CaKeyMissing, self.host(host).is_manager() && !self.has_ca_key(host, ca));
+        let mut done = None;
+        loop {
+            let target = self.host(host);
+            let (in_use, reserve) = self.cluster.tags(&target.trust);
+            let has_new_key = self.has_ca_key(host, ca);
+            let own = OwnCertificates { role: target.role(), in_use, reserve, is_reserve_due: false, has_new_key };
+            let now = target.now(self.now_us()).mono;
+            done = self.host_mut(host).trust.rotation.next_step(now, change, &certificate, own, done);
+
+            let has_succeeded = match done {
+                None => false,
+                // A daemon stores a certificate before it uses it.
+                Some(RotationStep::FetchReserve) => !self.disks.is_troubled(host) && self.fetch_reserve(host, ca),
+                Some(RotationStep::UseReserve) => !self.disks.is_troubled(host) && self.use_reserve(host),
+                // The daemon waits until its last step is stored.
+                Some(RotationStep::Begin(_)) if self.has_unconfirmed_step(host) => false,
+                Some(RotationStep::Begin(next)) => {
+                    self.judge_ca_step(host, ca, next);
+                    self.change_specs(host, vec![phase_change(certificate.clone(), next, None)], false).is_ok()
+                }
+            };
+            if !has_succeeded || !self.is_running(host) {
                 return;
             }
-            self.host_mut(host).trust.reserve = Some(latest);
-            self.announce_certificate(host);
-        }
-        if in_use != latest && change.phase == CaPhase::Use {
-            let trust = &mut self.host_mut(host).trust;
-            (trust.in_use, trust.reserve) = (latest, None);
-            self.log(host, || format!("uses a certificate of CA {latest}"));
-            self.renew_key(host);
-        }
-
-        let (now_us, step) = (self.now_us(), change.spec.timestamp);
-        let target = self.host_mut(host);
-        let since_us = target.trust.followed.filter(|(of, _)| *of == step).map_or(now_us, |(_, since_us)| since_us);
-        target.trust.followed = change.waiting.is_empty().then_some((step, since_us));
-        if change.waiting.is_empty() && target.is_manager() && now_us >= since_us + SETTLE_US {
-            target.trust.followed = None;
-            let next = if change.phase == CaPhase::Trust { CaPhase::Use } else { CaPhase::Only };
-            self.judge_ca_step(host, latest, next);
-            self.write_ca_step(host, latest, next);
         }
     }
 
-    /// Whether the daemon on `issuer` is a manager that `host` reaches.
-    pub(super) fn can_issue(&self, issuer: HostId, host: HostId) -> bool {
-        self.host(issuer).is_manager()
+    fn has_unconfirmed_step(&self, host: HostId) -> bool {
+        let mut signed = self.host(host).own_writes.signed.iter().filter_map(|(signed, _)| signed.entry().ok());
+        self.disks.is_behind(host) && signed.any(|entry| matches!(entry.value, SpecValue::Ca(_)))
+    }
+
+    /// A manager with the key issues its own certificate, and other nodes ask the managers that they list. Returns whether one has issued it.
+    fn fetch_reserve(&mut self, host: HostId, ca: usize) -> bool {
+        let id = self.node_id(host);
+        let is_own = self.has_ca_key(host, ca) && self.accepts_as_manager(host, host);
+        let is_willing = |issuer: &HostId| {
+            self.can_issue(*issuer, host, ca) && self.node(*issuer).is_some_and(|node| node.removal(id).is_none())
+        };
+        let issuer = if is_own { Some(host) } else { self.listed_managers(host).into_iter().find(is_willing) };
+        let Some(decided) = issuer.and_then(|issuer| self.node(issuer)).map(|node| node.node_spec(id)) else {
+            return false;
+        };
+
+        let role = decided.role().unwrap_or(self.host(host).role());
+        let role_set_at = decided.role.as_ref().map(|spec| spec.timestamp.at).unwrap_or_default();
+        self.host_mut(host).trust.reserve = Some(Reserve { ca, role, role_set_at });
+        self.announce_certificate(host);
+        true
+    }
+
+    fn use_reserve(&mut self, host: HostId) -> bool {
+        let target = self.host_mut(host);
+        let Some(Reserve { ca, role, role_set_at }) = target.trust.reserve.take() else { return false };
+        if role == Role::Worker || !target.is_manager() {
+            target.trust.ca_keys.clear();
+        }
+        target.trust.in_use = ca;
+        target.set_role(role, role_set_at);
+        self.log(host, || format!("uses a certificate of CA {ca} as {role}"));
+        self.renew_key(host);
+        self.schedule_renewal(host, super::operators::RENEW_US);
+        true
+    }
+
+    // ---- managers and their keys ---------------------------------------------------------------------------------
+
+    /// A manager fetches the keys of trusted CAs from the managers that it lists.
+    fn sync_keys(&mut self, host: HostId) {
+        let trust = &self.host(host).trust;
+        let lacking = trust.trusted.iter().copied().filter(|ca| !trust.ca_keys.contains(ca));
+        let is_given = |ca: &usize| {
+            let gives = |other: HostId| self.can_issue(other, host, *ca) && self.accepts_as_manager(other, host);
+            self.listed_managers(host).into_iter().any(gives)
+        };
+        if self.host(host).is_manager() && !self.disks.is_troubled(host) {
+            let given: Vec<_> = lacking.filter(is_given).collect();
+            self.host_mut(host).trust.ca_keys.extend(given);
+        }
+    }
+
+    fn listed_managers(&self, host: HostId) -> Vec<HostId> {
+        let managers = self.node(host).map(Node::managers).unwrap_or_default();
+        managers.into_iter().filter_map(|(_, addr)| self.hosts.at(addr)).filter(|other| *other != host).collect()
+    }
+
+    /// Whether `other` is a manager by the spec entries of `host`, or else by its certificate.
+    fn accepts_as_manager(&self, host: HostId, other: HostId) -> bool {
+        let id = self.node_id(other);
+        self.node(host).is_some_and(|node| {
+            node.removal(id).is_none() && node.node_spec(id).role().unwrap_or(self.host(other).role()) == Role::Manager
+        })
+    }
+
+    fn has_ca_key(&self, host: HostId, ca: usize) -> bool {
+        self.host(host).is_manager() && self.host(host).trust.ca_keys.contains(&ca)
+    }
+
+    /// Whether the daemon on `issuer` is a manager that `host` reaches, and that trusts this CA and has its key.
+    pub(super) fn can_issue(&self, issuer: HostId, host: HostId, ca: usize) -> bool {
+        self.has_ca_key(issuer, ca)
+            && self.host(issuer).trust.trusted.contains(&ca)
+            && self.is_running(issuer)
             && !self.host(issuer).is_paused()
             && self.net.is_open(host, issuer, false)
             && self.trust_each_other(host, issuer)

@@ -87,7 +87,7 @@ impl Cluster {
     /// The tags of the CA in use and of the reserve, as node metadata has them. Before the first rotation, no node reads them.
     pub(super) fn tags(&self, trust: &Trust) -> (u32, u32) {
         let tag = |number| if self.has_several_cas() { ca_tag(self.ca_numbered(number).certificate()) } else { 0 };
-        (tag(trust.in_use), trust.reserve.map_or(0, tag))
+        (tag(trust.in_use), trust.reserve.map_or(0, |reserve| tag(reserve.ca)))
     }
 
     pub(super) const fn cache(&self) -> &SharedCache {

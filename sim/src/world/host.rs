@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd::driver::{Boot, Company, Driver, Machine, OwnEndpoint};
+use gossipd::driver::{Boot, Company, Driver, Machine, OwnEndpoint, Rotation};
 use gossipd::node::{
     Identity, Instant, KnownMember, LoadedSpec, Now, PacketKind, Peer, PersistedTables, RpcError, RpcId, Start, Stats,
     Write,
@@ -567,6 +567,11 @@ impl Host {
         self.disk.members.iter().any(|member| member.meta.head.owner == id)
     }
 
+    /// The members that its last process has stored.
+    pub(super) fn stored_members(&self) -> &[KnownMember] {
+        &self.disk.members
+    }
+
     pub(super) fn lose_peers(&mut self) {
         (self.disk.contacts, self.disk.members) = (Vec::new(), Vec::new());
     }
@@ -685,6 +690,7 @@ impl Host {
         self.is_up = true;
         self.process += 1;
         self.own_writes = OwnWrites::default();
+        self.trust.rotation = Rotation::default();
         self.started_us = now_us;
         self.first_started_us = self.first_started_us.min(now_us);
         self.disk.generation = self.next_generation(now_us);

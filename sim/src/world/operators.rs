@@ -21,6 +21,7 @@ use super::oracle::specs::AckRequest;
 use super::promises::Awaited;
 use super::rare_states::Rare;
 use super::sim_event::SimEvent;
+use crate::checks::Excuse;
 use crate::scenario::plan::SpecSetting;
 
 /// Time from a role change until the daemon requests a new certificate, in microseconds.
@@ -60,7 +61,8 @@ impl World {
             reason: reason.map(str::to_owned),
             deadline_ms: None,
         };
-        let changes = subjects.iter().map(change).collect();
+        let mut changes: Vec<_> = subjects.iter().map(change).collect();
+        changes.extend(self.rotation_with(host, &changes));
         self.change_specs(host, changes, waits)
     }
 
@@ -85,6 +87,7 @@ impl World {
             error.to_string()
         })?;
         let specs: Vec<_> = signed.iter().filter_map(|signed| signed.entry().ok()).map(Arc::new).collect();
+        self.reach_by_demotion(host, &specs);
         let signer = self.host_mut(host);
         let certified = Certified { id: signer.node_id(), role: signer.role(), role_assigned_at: signer.role_set_at() };
         signer.own_writes.signed.extend(signed.iter().map(|signed| (signed.clone(), certified)));
@@ -148,7 +151,7 @@ impl World {
         for spec in made.iter().filter_map(|signed| signed.entry().ok()) {
             // A node that has missed a rotation cannot sign, and tells its operator so.
             let trust = &self.host(host).trust;
-            let holds = self.holds(host, &spec) || !trust.trusted.contains(&trust.in_use);
+            let holds = self.holds(host, &spec) || self.excuse(Excuse::OtherCa, !trust.trusted.contains(&trust.in_use));
             self.checks.accepted(host, holds, &spec);
             if self.host_mut(host).own_writes.awaited.remove(&spec.timestamp) {
                 awaited.push(Arc::new(spec));
@@ -208,9 +211,9 @@ impl World {
     pub(super) fn holds(&self, host: HostId, spec: &SpecEntry) -> bool {
         let held = self.node(host).and_then(|node| node.spec(&spec.key()));
         held.as_ref().is_some_and(|held| held.timestamp >= spec.timestamp || spec.key().field == SpecField::Removed)
-            || self.oracle.specs.may_be_dropped(spec)
             || self.has_collected(host, spec)
             || held.is_none() && self.changed_at(host, &spec.key()) >= Some(spec.timestamp.at)
+            || self.excuse(Excuse::VoidEntry, self.oracle.specs.may_be_dropped(spec))
     }
 
     /// Whether the node on `host` does not need this deletion: it has no value that was deleted.
@@ -299,9 +302,6 @@ impl World {
         // A clone may have kept the id of a machine that has lost its disk since.
         let peer = members.find(with).and_then(|member| members.host(member));
         let Some(peer) = peer.filter(|peer| self.node_id(*peer) == with) else { return };
-        if self.is_cloned(peer) || self.has_missed_rotation(host, peer) || self.lacks_last_ca_step(peer, host) {
-            return;
-        }
         let started_us = self.host(host).started_us();
         let view = self.oracle.view(peer);
         let known = view.specs().map(|(_, observed)| observed).filter(|observed| observed.since_us <= started_us);
@@ -310,8 +310,16 @@ impl World {
             let value = self.oracle.view(host).spec(&spec.key());
             spec.is_deletion() && value.is_some_and(|value| value.since_us > started_us)
         };
-        let is_missing =
-            |spec: &SpecEntry| !self.holds(host, spec) && !is_contested(spec) && !self.is_unproven(peer, spec);
+        let is_missing = |spec: &SpecEntry| {
+            !self.holds(host, spec)
+                && !self.excuses([
+                    (Excuse::Cloned, self.is_cloned(peer)),
+                    (Excuse::MissedRotation, self.has_missed_rotation(host, peer)),
+                    (Excuse::LastCaStepMissing, self.lacks_last_ca_step(peer, host)),
+                    (Excuse::UnprovenEntry, self.is_unproven(peer, spec)),
+                    (Excuse::ValueDuringSync, is_contested(spec)),
+                ])
+        };
         let missing = known.into_iter().find(|observed| is_missing(&observed.spec));
         let missing = missing.map(|observed| Arc::clone(&observed.spec));
         if view.specs().next().is_some() {
@@ -328,7 +336,10 @@ impl World {
         for spec in specs {
             let stayed = members.iter().filter(|(member, id)| listed.contains(member) && self.node_id(*member) == *id);
             let mut members = stayed.map(|(member, _)| *member);
-            let has = |member| self.holds(member, &spec) || self.oracle.specs.had_invalid_later(member, &spec);
+            let has = |member| {
+                self.holds(member, &spec)
+                    || self.excuse(Excuse::HiddenByVoidEntry, self.oracle.specs.had_invalid_later(member, &spec))
+            };
             let without = members.find(|member| !has(*member));
             self.checks.acked(host, without, &spec);
         }
@@ -361,7 +372,7 @@ impl World {
         let node_id = self.node_id(host);
         let can_issue = |other: &HostId| {
             *other != host
-                && self.can_issue(*other, host)
+                && self.can_issue(*other, host, self.host(host).trust.in_use)
                 && self.node(*other).is_some_and(|node| node.node_spec(node_id).role() == Some(role))
         };
         let Some(issuer) = self.running().find(can_issue).filter(|_| !self.host(host).is_paused()) else {
@@ -371,6 +382,7 @@ impl World {
         let set_at = spec.map(|spec| spec.timestamp.at).unwrap_or_default();
         self.log(host, || format!("gets a certificate as {role} from {issuer}"));
         self.host_mut(host).set_role(role, set_at);
+        self.take_keys(host, issuer);
         let credential = self.host(host).credential(&self.cluster);
         self.command(host, Command::Credential(credential));
     }
@@ -418,6 +430,11 @@ impl World {
         let is_certain = are_all && self.oracle.specs.are_all_known(|host, node| self.runs(host, node));
         self.check_deletions(&hosts);
         let disputed = self.disputed_keys(&hosts);
+        let shown = |host: &HostId, key| {
+            self.oracle.view(*host).spec(key).map(|observed| &observed.spec).filter(|spec| !spec.is_deletion())
+        };
+        let differs = |key| hosts.iter().any(|host| shown(host, key) != shown(&first, key));
+        self.excuse(Excuse::DisputedDeletion, disputed.iter().any(differs));
         let specs_of = |world: &Self, host: HostId| -> Vec<Arc<SpecEntry>> {
             let specs = world.oracle.view(host).specs().map(|(_, observed)| Arc::clone(&observed.spec));
             specs.filter(|spec| !spec.is_deletion() && !disputed.contains(&spec.key())).collect()
@@ -431,10 +448,15 @@ impl World {
             for spec in &held {
                 self.checks.authorized(host, !expected.invalid.contains(&spec.timestamp), spec);
             }
-            let certain = expected.in_force.iter().filter(|(key, _)| is_certain && !expected.uncertain.contains(key));
-            for (key, spec) in certain.filter(|(key, _)| !disputed.contains(key)) {
+            for (key, spec) in expected.in_force.iter().filter(|(key, _)| are_all && !disputed.contains(key)) {
                 let held = held.iter().find(|held| held.key() == *key).map(|held| &**held);
-                if !spec.is_deletion() || held.is_some() {
+                let is_excused = || {
+                    self.excuses([
+                        (Excuse::VoidEntry, expected.uncertain.contains(key)),
+                        (Excuse::EntryLostWithDisks, !is_certain),
+                    ])
+                };
+                if (!spec.is_deletion() || held.is_some()) && (held == Some(&**spec) || !is_excused()) {
                     self.checks.in_force(host, held, spec);
                 }
             }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use gossipd::record::Availability;
 use gossipd_core::traffic::Answer;
 
+use crate::checks::Excuse;
 use crate::scenario::plan::{Disk, Fault, What};
 use crate::scenario::service_workload::{ServiceKind, network_of};
 use crate::world::World;
@@ -155,10 +156,11 @@ impl World {
             for kind in ServiceKind::ALL {
                 let truth = self.settled(owner, kind).filter(|_| is_concerned);
                 self.judge_in_calm(observer, (owner, kind), truth.filter(|_| is_calm));
-                if truth == Some(true) && is_all_calm && !self.is_absent(owner) && view.is_joined {
+                if truth == Some(true) && is_all_calm && view.is_joined {
                     let name = self.endpoint_of(owner, kind);
                     let is_listed = self.node(observer).is_some_and(|node| node.endpoints().endpoint(name).is_some());
-                    self.checks.joined_has(observer, (owner, kind), is_listed);
+                    let holds = is_listed || self.excuse(Excuse::OwnerWasDown, self.is_absent(owner));
+                    self.checks.joined_has(observer, (owner, kind), holds);
                 }
                 if truth == Some(false) && is_mute && owner != observer && self.has_worked_since(observer, calm_us) {
                     let is_given = matches!(self.who_serves(observer, owner, kind), Answer::Found(()));

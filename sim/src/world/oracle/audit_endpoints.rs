@@ -8,6 +8,7 @@ use gossipd::session::DownNodes;
 use gossipd::wire::endpoint_delta::Scope;
 
 use super::observed_endpoints::TableId;
+use crate::checks::Excuse;
 use crate::scenario::write_workload::{self, ATTACHMENTS};
 use crate::world::World;
 use crate::world::endpoint_writes::down_since_ms;
@@ -95,13 +96,16 @@ impl World {
         };
         let attached = hosts.iter().filter(|host| self.oracle.endpoints.is_attached(self.owner(**host), network));
         let all: Vec<_> = attached.filter_map(|host| Some((*host, conflicts(self.node(*host)?)))).collect();
-        let Some((first, expected)) = all.first().filter(|_| !self.oracle.endpoints.has_ambiguous()) else { return };
+        let Some((first, expected)) = all.first() else { return };
         // Nodes may have different records of owners that are down.
-        if self.oracle.observations.changes().iter().any(|change| change.new == Some(Status::Down)) {
-            return;
-        }
+        let has_had_down = self.oracle.observations.changes().iter().any(|change| change.new == Some(Status::Down));
         for (host, found) in all.iter().skip(1) {
-            self.checks.conflicts_agree([*first, *host], expected == found);
+            let holds = expected == found
+                || self.excuses([
+                    (Excuse::Cloned, self.oracle.endpoints.has_ambiguous()),
+                    (Excuse::ConflictsAfterDown, has_had_down),
+                ]);
+            self.checks.conflicts_agree([*first, *host], holds);
         }
     }
 

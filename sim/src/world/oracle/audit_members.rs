@@ -7,7 +7,7 @@ use gossipd::record::NodeId;
 use gossipd::record::spec::{NodeSpec, SpecField, Subject};
 
 use super::observed_members::{ObservedNode, Row};
-use crate::checks::open_waits;
+use crate::checks::{Excuse, open_waits};
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::node_under_test::NodeUnderTest;
@@ -90,9 +90,10 @@ impl World {
             let (probers, faulty): (Vec<_>, Vec<_>) = others.partition(|host| self.is_healthy(*host));
             let is_decided_soon = faulty.is_empty() || probers.len() >= 2;
             if self.is_running(observer)
-                && !self.is_cloned(observer)
-                && involved.iter().all(|host| self.is_healthy(*host))
-                && is_decided_soon
+                && !self.excuses([
+                    (Excuse::Cloned, self.is_cloned(observer)),
+                    (Excuse::SharedAddress, !is_decided_soon || involved.iter().any(|host| !self.is_healthy(*host))),
+                ])
             {
                 self.checks.shared_address(observer, [one, other], now_us - from_us);
             }

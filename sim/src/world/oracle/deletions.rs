@@ -102,7 +102,7 @@ impl World {
     }
 
     /// The keys about which `hosts` cannot agree: a worker remembers a collected deletion that no manager knows. Or a node has
-    /// collected a deletion before it could hear of a value with the same time, which wins by its signer (docs/limits.md).
+    /// collected a deletion before it could hear of a value with the same time, which wins by its signer.
     pub(in crate::world) fn disputed_keys(&self, hosts: &[HostId]) -> BTreeSet<SpecKey> {
         let is_disputed = |key: &SpecKey| {
             let managers = hosts.iter().filter(|host| self.host(**host).role() == Role::Manager);

@@ -7,7 +7,7 @@ use gossipd::record::Status;
 
 use super::observations::StatusWatch;
 use super::observed_members::{ObservedNode, Row};
-use crate::checks::StatusTransition;
+use crate::checks::{Excuse, StatusTransition};
 use crate::results::outcome::StatusChange;
 use crate::scenario::hunt::parts::Moment;
 use crate::world::World;
@@ -242,6 +242,7 @@ impl World {
         let other = active.and_then(|row| members.others_at(member, row).find(|other| shares_address(row, *other)));
         let is_cloned = self.is_cloned(subject);
         let has_left = new.is_some_and(|row| !is_remembered(row) && members.has_left(member, row.identity.generation));
+        let is_suspected = new.is_some_and(|row| matches!(row.status, Status::Suspect | Status::Down));
         let transition = StatusTransition {
             observer,
             subject,
@@ -255,10 +256,7 @@ impl World {
             has_left,
             // An announced shutdown makes a node suspect on purpose.
             must_know_leave: old.is_some_and(|old| old.status == Status::Left)
-                || has_left
-                    && self.is_goodbye_undisturbed(subject)
-                    && !self.has_long_metadata(subject)
-                    && !self.shuts_down(subject),
+                || has_left && !self.shuts_down(subject) && !(is_suspected && self.excuse_missed_leave(subject)),
             shares_address: other.is_some(),
             is_calm: self.net.is_lossless()
                 && self.net.is_clear()
@@ -268,6 +266,13 @@ impl World {
         self.checks.transition(&transition);
         let now_us = self.now_us();
         self.oracle.members.note_shared_address(observer, member, other, now_us);
+    }
+
+    fn excuse_missed_leave(&self, subject: HostId) -> bool {
+        self.excuses([
+            (Excuse::GoodbyeBesideFault, !self.is_goodbye_undisturbed(subject)),
+            (Excuse::LeaveWithLongMetadata, self.has_long_metadata(subject)),
+        ])
     }
 
     /// An observer knows a higher incarnation than the oracle: reads it from the subject.

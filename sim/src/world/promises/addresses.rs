@@ -7,7 +7,7 @@ use gossipd::node::{Node, Write};
 use gossipd::record::network::{EndpointId, EndpointName, EndpointState};
 use gossipd::wire::endpoint_delta::Scope;
 
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::scenario::plan::{Disk, What};
 use crate::scenario::write_workload::{CONTESTED, network_id};
 use crate::world::World;
@@ -96,12 +96,14 @@ impl World {
 
     pub(super) fn judge_addresses(&mut self) {
         for precedence @ Precedence { first, later, .. } in self.promises.precedences.clone() {
-            if [first, later].into_iter().any(|host| self.has_lost_disk(host) || self.is_cloned(host)) {
-                continue;
-            }
             for observer in self.hosts() {
                 if let Some(is_right) = self.shows_precedence(observer, precedence) {
-                    self.promise(Rule::Told, is_right, |_| {
+                    let holds = is_right
+                        || self.excuses([
+                            (Excuse::Cloned, self.is_cloned(first) || self.is_cloned(later)),
+                            (Excuse::AddressAfterLostDisk, self.has_lost_disk(first) || self.has_lost_disk(later)),
+                        ]);
+                    self.promise(Rule::Told, holds, |_| {
                         format!("{observer} gives an address to the endpoint of {later}, and not to that of {first}")
                     });
                 }

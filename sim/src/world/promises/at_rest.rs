@@ -1,11 +1,13 @@
 //! A settled cluster in which no list changes: its nodes have the same lists, their disks have what is in force, and they send little.
+//!
+//! At the end of a run, lists and disks are compared even if the lists still change: nodes that never come to rest must not escape.
 
 use gossipd::node::{Node, PacketKind, micros};
 use gossipd::record::Status;
 
 use super::calm::{Harm, Look};
 use super::deadlines::REAP_US;
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::report::units::span;
 use crate::scenario::plan::What;
 use crate::world::World;
@@ -25,6 +27,8 @@ pub(super) struct Rest {
     /// The sum of all revisions.
     revisions: u64,
     since_us: u64,
+    /// When a daemon was last called, or has changed its own tables.
+    written_us: u64,
     /// When the lists were compared, and the traffic until then.
     audit: Option<(u64, Traffic)>,
 }
@@ -42,6 +46,12 @@ impl World {
     /// A daemon is called, which may change nothing that is listed.
     pub(in crate::world) fn end_rest(&mut self) {
         self.promises.rest = Rest { since_us: self.now_us(), audit: None, ..self.promises.rest };
+        self.note_written();
+    }
+
+    /// Something has changed that all nodes have to get.
+    pub(super) const fn note_written(&mut self) {
+        self.promises.rest.written_us = self.now_us();
     }
 
     pub(super) fn judge_rest(&mut self, look: &Look) {
@@ -58,13 +68,13 @@ impl World {
             && self.running().all(|host| !self.shuts_down(host))
             && !self.has_open_calls();
         if !is_still || revisions != self.promises.rest.revisions {
-            self.promises.rest = Rest { revisions, since_us: now_us, audit: None };
+            self.promises.rest = Rest { revisions, since_us: now_us, audit: None, ..self.promises.rest };
         }
 
         let repeats_us = self.oracle.specs.all().len() as u64 * REPEATS_US;
         match self.promises.rest.audit {
             None if now_us >= self.promises.rest.since_us + look.deadlines.spread_us + STILL_US + repeats_us => {
-                self.audit();
+                self.audit(&self.running().collect::<Vec<_>>());
                 self.promises.rest.audit = Some((now_us, self.traffic()));
             }
             Some((at_us, before)) if now_us >= at_us + COUNTED_US => {
@@ -75,13 +85,45 @@ impl World {
         }
     }
 
-    fn audit(&mut self) {
+    /// Compares the lists and disks of all members, if the run has ended with a calm that is long enough.
+    pub(crate) fn audit_at_end(&mut self) {
+        if !self.promises.are_judged {
+            return;
+        }
+        self.reach_if(Rare::PacketLoss, !self.net.is_lossless());
+        let look = self.look();
+        let members: Vec<_> = look.quiet.keys().copied().collect();
+        let calm = &self.promises.calm;
+        let over_us = Self::over_since(calm.disturbances.iter().filter(|fault| fault.harm != Harm::Process));
+        let calm_us = over_us.map(|over_us| calm.turnover_us.values().copied().fold(over_us, u64::max));
+        let met_us = look.connected.values().copied().max().unwrap_or_default();
+        let has_passed = |since_us: u64, for_us: u64| since_us + for_us + STILL_US <= self.now_us();
+
+        let (settle_us, spread_us) = (look.deadlines.settle_us, look.deadlines.spread_us + look.queue_us);
+        let have_met = look.connected.len() == members.len() * members.len().saturating_sub(1);
+        if self.excuses([
+            (Excuse::NoLastCalm, calm_us.is_none_or(|calm_us| !has_passed(calm_us, settle_us))),
+            (Excuse::LateWrite, !has_passed(self.promises.rest.written_us, spread_us)),
+            (Excuse::SplitForGood, !have_met || !has_passed(met_us, settle_us)),
+        ]) {
+            return;
+        }
+
+        for host in self.running().filter(|host| !members.contains(host)) {
+            self.excuse_strangers(host, host);
+        }
+        self.audit(&members);
+        self.reach(Rare::LastAudit);
+        self.reach_if(Rare::LastAuditWithLoss, !self.net.is_lossless());
+    }
+
+    fn audit(&mut self, members: &[HostId]) {
         self.reach(Rare::Audit);
-        let running: Vec<_> = self.running().collect();
         self.check_all();
-        self.check_specs_agree(&running, true);
-        self.check_endpoints_agree(&running);
-        for host in running {
+        let are_all = self.running().all(|host| members.contains(&host));
+        self.check_specs_agree(members, are_all);
+        self.check_endpoints_agree(members);
+        for host in members.iter().copied() {
             self.judge_stored_specs(host);
             self.judge_stored_tables(host);
             self.judge_retention(host);
@@ -100,8 +142,8 @@ impl World {
                 && row.identity.generation > 0
                 && listed_us(row.since_ms).min(self.now_us() - host.started_us()) > limit_us
         });
-        let old = old.and_then(|(member, _)| self.oracle.members.host(member)).filter(|_| !has_clock_fault);
-        self.promise(Rule::Rest, old.is_none(), |_| {
+        let old = old.and_then(|(member, _)| self.oracle.members.host(member));
+        self.promise(Rule::Rest, old.is_none() || self.excuse(Excuse::ClockAge, has_clock_fault), |_| {
             format!("{observer} lists {} beyond its retention time", old.unwrap_or(observer))
         });
     }
@@ -134,11 +176,17 @@ impl World {
         // A node may ask whether a member that is down has left, and gets an answer.
         let may_ask = |host: &HostId| self.oracle.view(*host).iter().any(|(_, row)| row.status == Status::Down);
         let news_max = nodes.max(2 * self.running().filter(may_ask).count() as u64);
-        let is_little = (news <= news_max || may_announce_key) && datagrams <= datagrams_max && answers <= answers_max;
+        let is_bounded = datagrams <= datagrams_max && answers <= answers_max;
         // An isolated node goes on calling all members that it lists.
         let is_any_isolated =
             self.running().filter_map(|host| self.host(host).driver()).any(|driver| driver.view().is_isolated);
-        self.promise(Rule::Rest, is_little || is_any_isolated || !self.net.is_lossless(), |_| {
+        let holds = is_bounded && news <= news_max
+            || self.excuses([
+                (Excuse::KeyAnnouncements, is_bounded && may_announce_key),
+                (Excuse::IsolatedTraffic, is_any_isolated),
+                (Excuse::LossTraffic, !self.net.is_lossless()),
+            ]);
+        self.promise(Rule::Rest, holds, |_| {
             format!("{nodes} nodes at rest have sent {datagrams} datagrams, {news} of them news, and answered {answers} requests in {}", span(COUNTED_US))
         });
     }

@@ -11,7 +11,7 @@ use gossipd::wire::endpoint_delta::Scope;
 use super::LOOK_US;
 use super::calm::{Harm, Look};
 use super::deadlines::RPC_US;
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::scenario::plan::{Disk, What};
 use crate::scenario::write_workload::{ATTACHMENTS, network_id, scope_number};
 use crate::world::World;
@@ -51,17 +51,14 @@ impl World {
         // For an attachment from the disk, `views` judges the same as `joined`.
         let begun_us = self.promises.attaches.begun_us.remove(&key);
         let Some(begun_us) = begun_us.filter(|begun_us| *begun_us > self.host(host).started_us()) else { return };
-        if self.is_calm_since(host, begun_us) {
-            let number = scope_number(Scope::Network(*network));
-            let written_us = begun_us.saturating_sub(self.deadlines().spread_us + LOOK_US);
-            let lacking = self.running().find_map(|owner| self.missed_table(host, owner, number, written_us));
-            self.promise(Rule::Told, lacking.is_none(), |world| {
-                format!(
-                    "{host} says that its tables are complete without {}",
-                    world.checks.name(lacking.unwrap_or_default())
-                )
-            });
-        }
+        let number = scope_number(Scope::Network(*network));
+        let lacking = self.running().find_map(|owner| self.missed_table(host, owner, number, begun_us));
+        self.promise(Rule::Told, lacking.is_none(), |world| {
+            format!(
+                "{host} says that its tables are complete without {}",
+                world.checks.name(lacking.unwrap_or_default())
+            )
+        });
     }
 
     /// Whether the present process of `host` has attached to a network, and has not called its tables complete yet.
@@ -71,7 +68,7 @@ impl World {
     }
 
     /// Whether a detach of `owner` may still have been on its way at that time. A node that gets it late drops the owner's next table, and
-    /// fetches it again (`docs/limits.md`).
+    /// fetches it again.
     pub(super) fn may_detach_late(&self, owner: HostId, scope: Scope, at_us: u64) -> bool {
         let Scope::Network(network) = scope else { return false };
         let detached_us = self.promises.attaches.detached_us.get(&(owner, network));
@@ -79,7 +76,7 @@ impl World {
     }
 
     /// Whether all nodes had time to get all tables before `begun_us`. Processes may have ended, with their disks intact.
-    fn is_calm_since(&self, host: HostId, begun_us: u64) -> bool {
+    fn is_calm_since(&self, begun_us: u64) -> bool {
         let calm_us = begun_us.saturating_sub(self.deadlines().settle_us);
         let is_harmless = |what: &What| {
             matches!(
@@ -90,31 +87,36 @@ impl World {
         };
         let mut faults = self.promises.calm.disturbances.iter().filter(|fault| fault.lasts_after(calm_us));
         faults.all(|fault| matches!(fault.harm, Harm::Nothing | Harm::Disk) || is_harmless(&fault.fault.what))
-            && self.net.is_lossless()
-            && self.quiet_since(host).is_some()
-            && !self.oracle.endpoints.has_ambiguous()
     }
 
-    /// The table of `owner` in a network, if that node has had it as it is since `written_us`, and `observer` does not show it.
-    fn missed_table(&self, observer: HostId, owner: HostId, network: u8, written_us: u64) -> Option<TableId> {
+    /// The table of `owner` in a network, if that node has had it as it is since well before `begun_us`, and `observer` does not show it.
+    fn missed_table(&self, observer: HostId, owner: HostId, network: u8, begun_us: u64) -> Option<TableId> {
         let (oracle, index) = (&self.oracle.endpoints, self.owner(owner));
-        let is_old = |table: TableId| {
-            let known = self.promises.contents.get(&table);
-            known.is_some_and(|(content, since_us)| *content == oracle.content(table) && *since_us <= written_us)
-        };
+        let (table, written_us) = ((index, network), begun_us.saturating_sub(self.deadlines().spread_us + LOOK_US));
+        let spread_us = self.spread_since((index, ATTACHMENTS), written_us)?.max(self.spread_since(table, written_us)?);
+        let is_missed = owner != observer
+            && self.status(observer, owner).is_some_and(Status::is_up)
+            && self.host(owner).started_us() <= written_us
+            && oracle.is_attached(index, network)
+            && self.oracle.view(observer).endpoints().content(table) != oracle.content(table);
+        if !is_missed {
+            return None;
+        }
+
         // New nodes can be joined among themselves. The tables of a member that they find later need their time.
         let joined_us = self.promises.joined_us.get(&(observer, self.host(observer).process()));
         let listed_us = self.promises.listed_us.get(&(observer, self.host(owner).member()));
         let is_found_late =
             joined_us.zip(listed_us).is_some_and(|(joined_us, listed_us)| *listed_us > written_us.max(*joined_us));
-        let is_there = !is_found_late
-            && self.status(observer, owner).is_some_and(Status::is_up)
-            && self.quiet_since(owner).is_some_and(|since_us| since_us <= written_us)
-            && oracle.is_attached(index, network);
-
-        let table = (index, network);
-        let is_missed = self.oracle.view(observer).endpoints().content(table) != oracle.content(table);
-        (owner != observer && is_there && is_old((index, ATTACHMENTS)) && is_old(table) && is_missed).then_some(table)
+        let is_excused = self.excuses([
+            (Excuse::Cloned, oracle.has_ambiguous()),
+            (Excuse::TablesBesideFault, !self.is_calm_since(begun_us)),
+            (Excuse::TablesBesideLoss, !self.net.is_lossless()),
+            (Excuse::Removed, self.quiet_since(observer).and(self.quiet_since(owner)).is_none()),
+            (Excuse::TableNotSpread, spread_us > written_us),
+            (Excuse::MemberFoundLate, is_found_late),
+        ]);
+        (!is_excused).then_some(table)
     }
 
     /// In a settled cluster, no node waits for tables longer than the longest pause between two of its questions.
@@ -123,7 +125,7 @@ impl World {
         let mut waiting_us = BTreeMap::new();
         for (host, node) in self.running().filter(|_| look.is_settled).filter_map(|host| Some((host, self.node(host)?)))
         {
-            // Without complete lists, a node has no tables either, and an isolated node keeps members that are gone. `views` judges both.
+            // Without complete lists, a node has no tables either, and an isolated node keeps members that are gone. `claims` judges both.
             let is_trusted = node.is_complete() && !node.health().reasons.contains(&Degraded::Isolated);
             for key in node
                 .endpoints()

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::deadlines::Deadlines;
-use crate::scenario::plan::{Effect, Fault, What};
+use crate::scenario::plan::{Effect, Fault, Path, What};
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::oracle::observed_members::Row;
@@ -52,6 +52,15 @@ impl Disturbance {
         }
     }
 
+    /// The path on which it drops all packets, unless it has ended or has breaks.
+    pub(super) const fn lasting_cut(&self) -> Option<&Path> {
+        let is_steady = self.to_us.is_none() && self.fault.flap.is_none();
+        match &self.fault.what {
+            What::Net { path, effect } if is_steady && effect.is_cut() && !path.udp_only => Some(path),
+            _ => None,
+        }
+    }
+
     pub(super) fn lasts_after(&self, us: u64) -> bool {
         self.to_us.is_none_or(|to_us| to_us > us)
     }
@@ -63,10 +72,10 @@ pub(super) struct Calm {
     pub(super) disturbances: Vec<Disturbance>,
     /// When a process has last started or stopped on each host.
     pub(super) turnover_us: BTreeMap<HostId, u64>,
-    /// When a node was last muted beside a copy of its disk.
-    pub(super) muted_us: u64,
     /// The addresses of members that each host has had, and since when.
     addresses: BTreeMap<HostId, BTreeMap<SocketAddr, u64>>,
+    /// When each host has first listed a member at an address.
+    pub(super) listed_at_us: BTreeMap<(HostId, SocketAddr), u64>,
     connected_since_us: BTreeMap<(HostId, HostId), u64>,
     /// The process of each host that has announced a shutdown, and the process that has begun to say goodbye.
     pub(super) shutdowns: BTreeMap<HostId, u64>,
@@ -222,20 +231,23 @@ impl World {
     }
 
     /// Since when one of two hosts has looked for the other at its address. A node that has members tries one address at a time, at
-    /// random. So an address without a listed member counts only if no other address is out of date.
+    /// random. So while another address is out of date, an address counts only from the time at which its member was listed.
     pub(super) fn acquainted_since(&self, one: HostId, other: HostId) -> Option<u64> {
         let since = |host: HostId, sought: HostId| {
             let known = self.promises.calm.addresses.get(&host)?;
-            let is_tried = || {
-                self.row(host, sought).is_some_and(|row| row.identity.addr == self.addr(sought))
-                    || self.oracle.view(host).iter().all(|(_, row)| !row.status.is_up())
-                    || known.keys().all(|addr| self.hosts.at(*addr).is_some_and(|at| self.is_running(at)))
-            };
+            let is_tried = self.oracle.view(host).iter().all(|(_, row)| !row.status.is_up())
+                || known.keys().all(|addr| self.hosts.at(*addr).is_some_and(|at| self.is_running(at)));
+            let is_listed = self.row(host, sought).is_some_and(|row| row.identity.addr == self.addr(sought));
             // A node does not look for a new member at the address of a member that it lists as up.
             let is_former =
                 |row: &Row| row.identity.addr == self.addr(sought) && row.identity.id != self.node_id(sought);
             let is_taken = self.oracle.view(host).iter().any(|(_, row)| row.status.is_up() && is_former(row));
-            known.get(&self.addr(sought)).copied().filter(|_| is_tried() && !is_taken)
+            let known_us = known.get(&self.addr(sought)).copied().filter(|_| !is_taken)?;
+            if is_tried {
+                return Some(known_us);
+            }
+            let listed_us = self.promises.calm.listed_at_us.get(&(host, self.addr(sought))).filter(|_| is_listed)?;
+            Some(known_us.max(*listed_us))
         };
         since(one, other).into_iter().chain(since(other, one)).min()
     }
@@ -247,9 +259,11 @@ impl World {
         !self.promises.are_judged || one == other || is_known() && self.trust_each_other(one, other)
     }
 
-    /// Whether a fault has silenced a host or a path within the last `for_us`.
-    pub(super) fn has_recent_silence(&self, for_us: u64) -> bool {
-        self.disturbances(Harm::Silence).any(|fault| fault.lasts_after(self.now_us().saturating_sub(for_us)))
+    /// Whether a fault has silenced a member for `host` within the last `for_us`.
+    pub(super) fn has_recent_silence(&self, host: HostId, for_us: u64) -> bool {
+        let since_us = self.now_us().saturating_sub(for_us);
+        let mut recent = self.disturbances(Harm::Silence).filter(|fault| fault.lasts_after(since_us));
+        recent.any(|fault| self.hosts().any(|other| other != host && fault.is_between(host, other)))
     }
 
     /// Whether this is a hunt in which nothing has delayed a packet for that time.

@@ -5,7 +5,7 @@ use gossipd::record::{Role, Status};
 
 use super::calm::{Harm, Look};
 use super::{LOOK_US, Topic};
-use crate::checks::{Rule, maybe_entry};
+use crate::checks::{Excuse, Rule, maybe_entry};
 use crate::report::units::span;
 use crate::scenario::write_workload::{self, ATTACHMENTS};
 use crate::world::World;
@@ -16,10 +16,6 @@ impl World {
     pub(super) fn judge_data(&mut self, look: &Look) {
         self.promises.owed.retain(|(observer, _), _| look.quiet.contains_key(observer));
         for (observer, other) in look.connected.keys().copied() {
-            if self.is_kept_from_joining(look, observer) {
-                self.promises.owed.retain(|(host, _), _| *host != observer);
-                continue;
-            }
             self.judge_specs_of(look, observer, other);
             self.judge_tables_of(look, observer, other);
         }
@@ -37,9 +33,11 @@ impl World {
         }
     }
 
-    /// A node that has not joined compares no digests. It syncs with random members, which a fault may keep from answering.
-    fn is_kept_from_joining(&self, look: &Look, host: HostId) -> bool {
-        self.node(host).is_some_and(|node| !node.is_joined()) && self.has_recent_silence(look.deadlines.settle_us)
+    /// A node that has not joined compares no digests. It syncs with random members, which a fault may keep from answering. `claims` bounds
+    /// that time.
+    fn excuse_late_join(&self, look: &Look, host: HostId) -> bool {
+        let is_joining = self.node(host).is_some_and(|node| !node.is_joined());
+        self.excuse(Excuse::JoinBesideFault, is_joining && self.has_recent_silence(host, look.deadlines.settle_us))
     }
 
     fn judge_specs_of(&mut self, look: &Look, observer: HostId, other: HostId) {
@@ -49,10 +47,11 @@ impl World {
             !observed.spec.is_deletion()
                 && is_due(observed.since_us + look.queue_us)
                 && !self.holds(observer, &observed.spec)
-                && !self.is_unproven(other, &observed.spec)
+                && !self.excuse_late_join(look, observer)
+                && !self.excuse(Excuse::LastCaStepMissing, self.lacks_last_ca_step(other, observer))
+                && !self.excuse(Excuse::UnprovenEntry, self.is_unproven(other, &observed.spec))
         };
-        let may_differ =
-            mine.specs_hash() != theirs.specs_hash() && is_due(0) && !self.lacks_last_ca_step(other, observer);
+        let may_differ = mine.specs_hash() != theirs.specs_hash() && is_due(0);
         let missing = may_differ.then(|| theirs.specs().map(|(_, observed)| observed).find(is_missing)).flatten();
         let missing = missing.map(|observed| observed.spec.clone());
         self.promise(Rule::Calm, missing.is_none(), |_| {
@@ -70,9 +69,6 @@ impl World {
         // A node that has lost its tables replaces the copies of other nodes by a write.
         let calm_us = now_us.saturating_sub(look.deadlines.settle_us);
         let cannot_store = self.disturbances(Harm::Disk).any(|fault| fault.hits(other) && fault.lasts_after(calm_us));
-        if cannot_store && self.has_lost_disk(other) {
-            return;
-        }
 
         for table in tables {
             let Some(node) = self.node(observer) else { return };
@@ -89,7 +85,14 @@ impl World {
             }
             let (version, since_us) = *owed;
             let is_in_time = look.due_us(observer, other, since_us).is_none_or(|due_us| now_us < due_us);
-            self.promise(Rule::Calm, is_in_time, |world| {
+            let is_excused = !is_in_time
+                && (self.excuse_late_join(look, observer)
+                    || self.excuse(Excuse::LostTablesOnFullDisk, cannot_store && self.has_lost_disk(other)));
+            if is_excused {
+                // The deadline begins when the excuse ends.
+                self.promises.owed.insert((observer, table), (version, now_us));
+            }
+            self.promise(Rule::Calm, is_in_time || is_excused, |world| {
                 format!(
                     "{observer} still has {held:?} of {}, and not {version:?} of {}",
                     world.checks.name(table),
@@ -103,7 +106,7 @@ impl World {
     fn judge_rotation(&mut self, look: &Look, observer: HostId) {
         let Some(node) = self.node(observer).filter(|_| self.cluster.has_several_cas()) else { return };
         let can_follow = |host: HostId| {
-            self.host(host).driver().is_some_and(|driver| driver.view().is_joined)
+            self.is_joined(host)
                 && self.oracle.view(host).iter().all(|(_, row)| row.status != Status::Down)
                 && self.hosts().all(|other| {
                     self.is_running(other) || self.row(host, other).is_none_or(|row| row.status == Status::Left)
@@ -113,11 +116,7 @@ impl World {
             |host: HostId| self.host(host).is_manager() && !self.oracle.specs.was_demoted(self.node_id(host));
         let can_store = self.disturbances(Harm::Disk).all(|fault| fault.to_us.is_some());
         let can_end = look.is_settled && can_store && self.running().all(can_follow) && self.running().any(is_manager);
-        let change = node
-            .authorities()
-            .change
-            .filter(|_| can_end && !self.has_ca_of_lost_rotation(observer))
-            .map(|change| (change.phase, change.waiting));
+        let change = node.authorities().change.filter(|_| can_end).map(|change| (change.phase, change.waiting));
 
         let since_us = self.wrong_since((observer, observer, Topic::Rotation), change.is_none());
         let signed_us = self
@@ -127,9 +126,13 @@ impl World {
             .map(|step| step.since_us);
         // Members get the new signatures by anti-entropy.
         let due_us = since_us.max(signed_us).map(|since_us| since_us + look.deadlines.settle_us);
-        self.promise(Rule::Calm, change.is_none() || due_us.is_none_or(|due_us| self.now_us() < due_us), |_| {
-            format!("the CA rotation still waits on {observer}: {change:?}")
-        });
+        let holds = change.is_none()
+            || due_us.is_none_or(|due_us| self.now_us() < due_us)
+            || self.excuses([
+                (Excuse::LostRotation, self.has_ca_of_lost_rotation(observer)),
+                (Excuse::LostCaKey, self.is_new_key_lost(observer)),
+            ]);
+        self.promise(Rule::Calm, holds, |_| format!("the CA rotation still waits on {observer}: {change:?}"));
     }
 
     /// A node that knows of a removal does not list the removed node, and tells that node when it calls.
@@ -152,12 +155,14 @@ impl World {
                 .row(removed, observer)
                 .is_some_and(|row| row.identity.addr == self.addr(observer) && row.status != Status::Left);
             // Two managers that remove each other: the later removal is void.
-            let is_certain = self.host(removed).role() == Role::Worker && !self.is_cloned(removed);
-            let sound_us = self.sound_since(observer, removed).filter(|_| is_known && calls && is_certain);
+            let is_manager = self.host(removed).role() == Role::Manager;
+            let sound_us = self.sound_since(observer, removed).filter(|_| is_known && calls);
             let since_us = self.wrong_since((observer, removed, Topic::Removal), sound_us.is_none()).max(sound_us);
             self.promise(
                 Rule::Calm,
-                since_us.is_none_or(|since_us| self.now_us() < since_us + look.deadlines.settle_us),
+                since_us.is_none_or(|since_us| self.now_us() < since_us + look.deadlines.settle_us)
+                    || self
+                        .excuses([(Excuse::Cloned, self.is_cloned(removed)), (Excuse::RemovedManagerRuns, is_manager)]),
                 |_| format!("{removed} reaches {observer}, and has still not learned that it was removed"),
             );
         }

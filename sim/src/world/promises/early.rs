@@ -1,11 +1,13 @@
 //! How early: a node suspects, gives up or forgets a member only with a reason, and not before the time of its profile
 //! (`docs/failure-detection.md`, "Which profile").
 
+use std::time::Duration;
+
 use gossipd::node::{Cause, Member, micros};
 use gossipd::record::Status;
 
 use super::calm::{Disturbance, Harm};
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::report::units::span;
 use crate::scenario::hunt::parts::Moment;
 use crate::scenario::plan::{Path, What};
@@ -18,6 +20,8 @@ const LAST_ANSWER_US: u64 = 500_000;
 const UNMEASURED_RTT_US: u64 = 100_000;
 /// Packets of a fault are under way for this time after its end, and a verdict that the fault has caused may follow.
 const AFTERMATH_US: u64 = 2_500_000;
+/// Ages travel in whole seconds.
+const AGE_ERROR_US: u64 = 2_000_000;
 
 impl World {
     /// `observer` lists a member differently.
@@ -29,7 +33,11 @@ impl World {
         };
         match new.map(|new| new.status) {
             None | Some(Status::Left) => self.forget_address(observer, Some(identity.addr)),
-            Some(_) => self.note_addresses(observer, [identity.addr]),
+            Some(_) => {
+                self.note_addresses(observer, [identity.addr]);
+                let now_us = self.now_us();
+                self.promises.calm.listed_at_us.entry((observer, identity.addr)).or_insert(now_us);
+            }
         }
         let Some(new) = new else {
             return old.into_iter().for_each(|old| self.judge_unlisting(observer, cause, (member, old)));
@@ -39,6 +47,9 @@ impl World {
         let grave = (observer, self.host(observer).process(), member, identity.generation);
         if old.is_none() {
             self.promises.listed_us.insert((observer, member), now_us);
+        }
+        if identity.generation > 0 {
+            self.note_meeting(observer);
         }
         if !new.status.is_up() {
             // A removal may turn out to be void. `Rule::Removed` judges it.
@@ -72,10 +83,7 @@ impl World {
             self.note_moment(observer, Moment::Suspecting);
             self.note_moment(subject, Moment::Suspected);
         }
-        if self.is_cloned(subject)
-            || self.is_cloned(observer)
-            || self.oracle.members.last_identity(member) != Some(identity)
-        {
+        if self.oracle.members.last_identity(member) != Some(identity) {
             return;
         }
         match new.status {
@@ -111,12 +119,6 @@ impl World {
         all
     }
 
-    /// Whether the two nodes refuse each other, or `subject` has stopped without a fault.
-    fn is_estranged(&self, observer: HostId, subject: HostId) -> bool {
-        let is_removed = |host| self.oracle.specs.is_removed(self.node_id(host));
-        is_removed(observer) || is_removed(subject) || !self.trust_each_other(observer, subject)
-    }
-
     /// Whether the node on `host` has not announced the address of its machine yet.
     fn has_moved(&self, host: HostId) -> bool {
         self.host(host).identity().is_some_and(|identity| identity.addr != self.addr(host))
@@ -141,11 +143,13 @@ impl World {
         // A node that joins spares its link, and answers only the first of several pings. One lost packet can then fail a probe.
         let is_sparing = self.node(subject).is_some_and(|node| !node.is_joined());
         let has_reason = self.host(subject).identity().is_none()
-            || is_sparing && !self.net.is_lossless()
             || self.has_moved(subject)
-            || is_new && rtt_max_us > UNMEASURED_RTT_US
-            || self.is_estranged(observer, subject)
-            || !self.silences(observer, subject).is_empty();
+            || !self.silences(observer, subject).is_empty()
+            || self.excuse_strangers(observer, subject)
+            || self.excuses([
+                (Excuse::UnmeasuredDistance, is_new && rtt_max_us > UNMEASURED_RTT_US),
+                (Excuse::JoiningLosesPing, is_sparing && !self.net.is_lossless()),
+            ]);
         self.promise(Rule::Early, has_reason, |_| {
             format!("{observer} suspects {subject}, although no fault is between them")
         });
@@ -159,14 +163,10 @@ impl World {
             What::Kill { .. } | What::Leave | What::ChangeAddress => fault.hits(subject),
             _ => false,
         };
-        // Any member can end a window early, as it may have heard the announcement sooner.
-        let has_liar = silences.iter().any(|fault| matches!(fault.fault.what, What::Lies { .. }));
         let has_announced = old.and_then(|old| old.meta.as_ref()).is_some_and(|meta| meta.maintenance_s > 0);
-        let goodbye = self.goodbye_of(subject).filter(|_| has_announced && !has_liar);
-        if self.is_estranged(observer, subject)
-            || self.has_moved(subject)
-            || goodbye.is_none() && (silences.iter().any(is_refusing) || target.is_up() && !target.is_running())
-        {
+        let goodbye = self.goodbye_of(subject).filter(|_| has_announced);
+        let refuses = silences.iter().any(is_refusing) || target.is_up() && !target.is_running();
+        if self.has_moved(subject) || goodbye.is_none() && refuses {
             return;
         }
 
@@ -179,30 +179,43 @@ impl World {
                 |fault: &Disturbance| matches!(fault.fault.what, What::Net { .. }) && fault.lasts_after(pause.from_us);
             self.net.is_lossless() && !self.disturbances(Harm::Silence).any(is_other)
         };
-        let least = match silences.as_slice() {
-            [only] if only.fault.what == What::Pause && only.hits(subject) && is_seen_by_all(only) => {
-                config.unresponsive_timeout
-            }
-            _ if self.oracle.members.count() == 2 => config.alone_timeout.max(config.late_answer),
-            _ => config.late_answer,
+        let pause = match silences.as_slice() {
+            [only] if only.fault.what == What::Pause && only.hits(subject) => Some(*only),
+            _ => None,
         };
+        let of_machine = if self.oracle.members.count() == 2 {
+            config.alone_timeout.max(config.late_answer)
+        } else {
+            config.late_answer
+        };
+        let least = if pause.is_some() { config.unresponsive_timeout } else { of_machine };
         let since_us = silences.iter().map(|fault| fault.from_us).min().filter(|_| !silences.iter().all(passes_tcp));
         let refuted_us = self.promises.refuted_us.get(&(observer, target.member())).copied().unwrap_or_default();
-        let earliest_us = match goodbye {
-            Some(goodbye) => Some(goodbye.at_us + goodbye.window_us),
-            // A refutation is an answer, and begins the time of silence again.
-            None => since_us.map(|since_us| (since_us + micros(least)).max(refuted_us + micros(config.late_answer))),
+        // A refutation is an answer, and begins the time of silence again.
+        let silent_until_us = |least: Duration| {
+            since_us.map(|since_us| (since_us + micros(least)).max(refuted_us + micros(config.late_answer)))
         };
-        self.promise(
-            Rule::Early,
-            earliest_us.is_some_and(|earliest_us| now_us + LAST_ANSWER_US >= earliest_us),
-            |_| match earliest_us {
-                Some(earliest_us) => {
-                    format!("{observer} lists {subject} as down, which it may from {} on", span(earliest_us))
-                }
-                None => format!("{observer} lists {subject} as down, although {subject} answers"),
-            },
-        );
+        let has_come = |at_us: Option<u64>| at_us.is_some_and(|at_us| now_us + LAST_ANSWER_US >= at_us);
+        let earliest_us = goodbye.map(|goodbye| goodbye.at_us + goodbye.window_us).or(silent_until_us(least));
+
+        // Any member can end a window early, as it may have heard the announcement sooner.
+        let has_liar = silences.iter().any(|fault| matches!(fault.fault.what, What::Lies { .. }));
+        let is_silent_machine = has_come(silent_until_us(of_machine));
+        let holds = has_come(earliest_us)
+            || self.excuse_strangers(observer, subject)
+            || self.excuses([
+                (Excuse::LiarEndsWindow, goodbye.is_some() && has_liar && (refuses || is_silent_machine)),
+                (
+                    Excuse::HangBesideLoss,
+                    goodbye.is_none() && pause.is_some_and(|pause| !is_seen_by_all(pause)) && is_silent_machine,
+                ),
+            ]);
+        self.promise(Rule::Early, holds, |_| match earliest_us {
+            Some(earliest_us) => {
+                format!("{observer} lists {subject} as down, which it may from {} on", span(earliest_us))
+            }
+            None => format!("{observer} lists {subject} as down, although {subject} answers"),
+        });
     }
 
     /// The node on `host` says that it is isolated: some member or path has to be silent, and not only to refuse connections.
@@ -210,27 +223,49 @@ impl World {
         let since_us = self.now_us().saturating_sub(self.deadlines().settle_us);
         let is_joining = self.node(host).is_some_and(|node| !node.is_joined());
         let is_reason = |fault: &Disturbance| match fault.fault.what {
-            // Refusals are seen only by a probe's connection. A member that has announced its restart is not probed, and a node that joins
-            // only pings.
-            What::Kill { new_address, announce_s, .. } => {
-                new_address || (announce_s.is_some() || is_joining) && fault.lasts_after(since_us)
-            }
+            What::Kill { new_address, .. } => new_address,
             What::Leave => false,
             _ => fault.harm != Harm::Nothing && fault.lasts_after(since_us),
         };
-        let is_stray = |other: HostId| {
-            self.is_cloned(other)
-                || self.is_estranged(host, other)
-                || self.row(host, other).is_some_and(|row| row.identity.addr != self.addr(other))
+        // Refusals are seen only by a probe's connection. A member that has announced its restart is not probed, and a node that joins
+        // only pings.
+        let is_unprobed = |fault: &Disturbance| {
+            matches!(fault.fault.what, What::Kill { announce_s, .. } if announce_s.is_some() || is_joining)
+                && fault.lasts_after(since_us)
         };
+        let has_moved = |other: HostId| self.row(host, other).is_some_and(|row| row.identity.addr != self.addr(other));
         let has_reason = self.promises.calm.disturbances.iter().any(is_reason)
-            || self.hosts().any(is_stray)
-            || self.may_miss_refusals(host)
-            || !self.net.is_lossless()
-            || self.oracle.members.count() > self.hosts.count();
+            || self.hosts().any(has_moved)
+            || self.hosts().any(|other| self.excuse_strangers(host, other))
+            || self.excuses([
+                (Excuse::IsolatedByRestarts, self.promises.calm.disturbances.iter().any(is_unprobed)),
+                (Excuse::MissedRefusals, self.may_miss_refusals(host)),
+                (Excuse::IsolatedByReplaced, self.oracle.members.count() > self.hosts.count()),
+                (Excuse::IsolatedByLoss, !self.net.is_lossless()),
+            ]);
         self.promise(Rule::Early, has_reason, |_| {
             format!("{host} says that it is isolated, although all machines answer")
         });
+    }
+
+    /// When any node has first listed this member as down or as left.
+    pub(super) fn first_given_up_us(&self, member: usize) -> Option<u64> {
+        self.promises.given_up_us.range((member, 0)..=(member, u64::MAX)).map(|(_, us)| *us).min()
+    }
+
+    /// The shortest time for which such a member stays listed.
+    pub(super) fn retention(&self) -> Duration {
+        let config = self.cluster.config();
+        config.forget_after.unwrap_or(config.down_retention).min(config.down_retention).min(config.left_retention)
+    }
+
+    /// How much older than it is such a member may look. A wrong clock steps twice.
+    pub(super) fn age_error_us(&self) -> u64 {
+        let steps_ms = self.disturbances(Harm::Nothing).map(|fault| match fault.fault.what {
+            What::Clock { step_ms, .. } => 2 * step_ms.unsigned_abs(),
+            _ => 0,
+        });
+        AGE_ERROR_US + 1_000 * steps_ms.sum::<u64>()
     }
 
     /// `observer` no longer lists a member.
@@ -244,19 +279,10 @@ impl World {
                 self.oracle.members.find(by).is_some_and(|by| self.oracle.members.had_address(by, identity.addr))
             }
             _ => {
-                let retention = config
-                    .forget_after
-                    .unwrap_or(config.down_retention)
-                    .min(config.down_retention)
-                    .min(config.left_retention);
-                let steps_ms = self.disturbances(Harm::Nothing).map(|fault| match fault.fault.what {
-                    What::Clock { step_ms, .. } => 2 * step_ms.unsigned_abs(),
-                    _ => 0,
-                });
-                let of_member = self.promises.given_up_us.range((member, 0)..=(member, u64::MAX));
-                let first_us = of_member.map(|(_, us)| *us).min();
-                // Ages travel in whole seconds.
-                let latest_us = self.now_us() + 1_000 * steps_ms.sum::<u64>() + 2_000_000;
+                let first_us = self.first_given_up_us(member);
+                let is_old = |slack_us: u64| {
+                    first_us.is_some_and(|first_us| first_us + micros(self.retention()) <= self.now_us() + slack_us)
+                };
                 // A node that knows a member from its disk asks whether the others have forgotten it. Then the time counts from the
                 // member's last signature.
                 let is_unknown = |other: HostId| {
@@ -265,8 +291,12 @@ impl World {
                         && self.oracle.view(other).get(member).is_none()
                 };
                 let may_have_asked = self.host(observer).process() > 1 && self.running().any(is_unknown);
-                let unsigned_us = if may_have_asked { micros(config.session_key_ttl) } else { 0 };
-                first_us.is_some_and(|first_us| first_us.saturating_sub(unsigned_us) + micros(retention) <= latest_us)
+                let unsigned_us = self.age_error_us() + micros(config.session_key_ttl);
+                is_old(AGE_ERROR_US)
+                    || self.excuses([
+                        (Excuse::ClockAge, is_old(self.age_error_us())),
+                        (Excuse::ForgottenByOthers, may_have_asked && is_old(unsigned_us)),
+                    ])
             }
         };
         let subject = self.oracle.members.host(member).unwrap_or(observer);

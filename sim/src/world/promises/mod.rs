@@ -3,12 +3,16 @@
 //! `oracle` compares nodes with their own events and with each other. These rules compare them with the hosts, the disks and the
 //! faults of the world, which no node can get wrong. They follow from the course of the run alone, so they hold for a shrunk plan, too.
 //!
+//! A rule first finds out whether a promise is broken, and only then asks for an [`Excuse`]. So a sweep counts what each excuse has hidden.
+//!
 //! | module | content |
 //! |---|---|
 //! | `calm` | which hosts and paths no fault has touched, and since when |
 //! | `deadlines` | the times that follow from the constants |
 //! | `members`, `data`, `own_services` | how late: what calm nodes have to show |
-//! | `views` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
+//! | `failures` | how late a failure shows, also beside other faults |
+//! | `views`, `starts` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
+//! | `claims` | whether a node may say that it is isolated, not joined or muted |
 //! | `attaches`, `addresses` | what a network agent relies on: whole tables, and who owns an address |
 //! | `early` | how early: what no node may show yet |
 //! | `at_rest` | a cluster without changes: its traffic, and all lists and disks |
@@ -18,11 +22,14 @@ mod addresses;
 mod at_rest;
 mod attaches;
 mod calm;
+mod claims;
 mod data;
 pub(crate) mod deadlines;
 mod early;
+mod failures;
 mod members;
 mod own_services;
+mod starts;
 mod told_calls;
 mod told_specs;
 mod told_writes;
@@ -45,7 +52,7 @@ use self::waits::Waits;
 use super::World;
 use super::host::HostId;
 use super::oracle::observed_endpoints::TableId;
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 
 /// Time between two looks at all nodes.
 pub(crate) const LOOK_US: u64 = 250_000;
@@ -62,6 +69,9 @@ enum Topic {
     Clone,
     Removal,
     Predecessor,
+    Isolated,
+    Joining,
+    Muted,
 }
 
 /// The state of all rules.
@@ -81,8 +91,7 @@ pub(super) struct Promises {
     suspected: BTreeSet<(usize, u64)>,
     /// The identities that the present process of each host has listed as down or as left.
     buried: BTreeSet<(HostId, u64, usize, u64)>,
-    /// The content of each table at its owner, and since when all nodes with complete tables have it.
-    contents: BTreeMap<TableId, ((u64, u32), u64)>,
+    contents: BTreeMap<TableId, views::Content>,
     /// The entry that the entry in force has replaced, by host, process and key.
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,
     /// When each observer has begun to list each member.
@@ -93,6 +102,9 @@ pub(super) struct Promises {
     refuted_us: BTreeMap<(HostId, usize), u64>,
     /// When each observer has last seen a member return that was down.
     returned_us: BTreeMap<(HostId, usize), u64>,
+    unheard_us: failures::Unheard,
+    claims: claims::Claims,
+    starts: starts::Starts,
     attaches: attaches::Attaches,
     precedences: Vec<addresses::Precedence>,
     rest: Rest,
@@ -116,7 +128,9 @@ impl World {
     /// Looks at all nodes. Call it every [`LOOK_US`].
     pub(crate) fn look_at_promises(&mut self) {
         let look = self.look();
+        self.judge_claims(&look);
         self.judge_members(&look);
+        self.judge_failures(&look);
         self.judge_views(&look);
         self.judge_data(&look);
         self.judge_own_services();
@@ -160,6 +174,7 @@ impl World {
     pub(super) fn judge_stop(&mut self, host: HostId) {
         if self.promises.are_judged {
             self.note_turnover(host);
+            self.note_last_view(host);
             self.reach_by_counters(host);
         }
     }
@@ -168,6 +183,29 @@ impl World {
     fn promise(&mut self, rule: Rule, holds: bool, what: impl FnOnce(&Self) -> String) {
         let text = (!holds).then(|| what(self));
         self.checks.check(rule, holds, || text.unwrap_or_default());
+    }
+
+    /// A promise is broken. Counts the excuse if it applies, and returns whether it does.
+    pub(super) fn excuse(&self, excuse: Excuse, applies: bool) -> bool {
+        if applies {
+            self.checks.count_excuse(excuse);
+        }
+        applies
+    }
+
+    /// The same for the first of several excuses that applies.
+    pub(super) fn excuses<const N: usize>(&self, all: [(Excuse, bool); N]) -> bool {
+        all.into_iter().any(|(excuse, applies)| self.excuse(excuse, applies))
+    }
+
+    /// The same for two nodes that need not treat each other as members.
+    pub(super) fn excuse_strangers(&self, one: HostId, other: HostId) -> bool {
+        let is_removed = |host| self.oracle.specs.is_removed(self.node_id(host));
+        self.excuses([
+            (Excuse::Cloned, self.is_cloned(one) || self.is_cloned(other)),
+            (Excuse::Removed, is_removed(one) || is_removed(other)),
+            (Excuse::OtherCa, !self.trust_each_other(one, other)),
+        ])
     }
 
     /// Notes whether an observer is right. Returns since when it has been wrong.

@@ -6,7 +6,7 @@ use gossipd::node::{Command, micros};
 use gossipd::record::Status;
 
 use super::calm::Harm;
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::report::units::span;
 use crate::scenario::plan::What;
 use crate::world::World;
@@ -63,7 +63,7 @@ impl World {
     }
 
     /// Whether a member lists `host` with metadata that no datagram holds. A far member needs longer to fetch it than to miss the
-    /// node (`docs/limits.md`).
+    /// node.
     pub(in crate::world) fn has_long_metadata(&self, host: HostId) -> bool {
         let mut metas = self.hosts().filter_map(|other| self.row(other, host)?.meta.as_ref());
         metas.any(|meta| {
@@ -84,7 +84,7 @@ impl World {
         let has_peer = self.running().any(|other| other != host && self.status(host, other) == Some(Status::Ready));
         let is_known = self.hosts().any(|other| other != host && knows(other));
         let must_know = self.is_goodbye_undisturbed(host) && has_peer || self.has_listener(host);
-        let is_right = !must_know || is_acknowledged && is_known;
+        let is_right = is_acknowledged && is_known || self.excuse(Excuse::GoodbyeBesideFault, !must_know);
         self.promise(Rule::Told, is_right, |_| {
             format!(
                 "{host} says goodbye in a calm cluster: acknowledged: {is_acknowledged}, known to a member: {is_known}"
@@ -141,9 +141,9 @@ impl World {
         for (member, was_cut) in run.members {
             let report = reports.get(&self.node_id(member)).cloned().unwrap_or_default();
             let is_sound = self.quiet_since(member).and(self.quiet_since(host)).and(self.sound_since(host, member));
-            let is_sound = is_sound.is_some_and(|since_us| since_us + settle_us <= run.at_us) && self.net.is_lossless();
+            let is_sound = is_sound.is_some_and(|since_us| since_us + settle_us <= run.at_us);
             // Nodes that have all moved at once do not know each other's addresses.
-            let is_sound = is_sound && self.can_meet_since(host, member, run.at_us.saturating_sub(settle_us));
+            let have_met = self.can_meet_since(host, member, run.at_us.saturating_sub(settle_us));
             let has_changed = self.disturbances(Harm::Silence).any(|fault| {
                 fault.is_between(host, member)
                     && fault.lasts_after(run.at_us.saturating_sub(1))
@@ -153,7 +153,10 @@ impl World {
 
             let has_tcp = report.tcp_out == Some(Ok(()));
             let has_udp = [report.bytes_out_max, report.bytes_in_max].map(usize::from) == [bytes_max; 2];
-            let is_right = (!is_sound || has_tcp && has_udp) && (!is_cut || !has_tcp && report.bytes_out_max == 0);
+            let passes = !is_sound
+                || has_tcp && has_udp
+                || self.excuses([(Excuse::NoAddress, !have_met), (Excuse::DoctorBesideLoss, !self.net.is_lossless())]);
+            let is_right = passes && (!is_cut || !has_tcp && report.bytes_out_max == 0);
             self.promise(Rule::Told, is_right, |_| {
                 format!("doctor on {host} finds for {member}, whose path is cut: {is_cut}: {report:?}")
             });

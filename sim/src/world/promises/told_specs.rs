@@ -8,7 +8,7 @@ use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
 
-use crate::checks::{Rule, entry_words, maybe_entry};
+use crate::checks::{Excuse, Rule, entry_words, maybe_entry};
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::oracle::observed_members::ObservedSpec;
@@ -22,10 +22,19 @@ impl World {
         changes: &[SpecChange],
         answer: &Result<Vec<SignedSpec>, SpecChangeError>,
     ) {
-        let ([change], true) = (changes, self.promises.are_judged && !self.is_cloned(host)) else { return };
+        // A demotion may begin a rotation.
+        let ([change] | [change, SpecChange { value: SpecValue::Ca(_), .. }]) = changes else { return };
+        if !self.promises.are_judged || self.is_cloned(host) {
+            return;
+        }
         self.note_input("SpecValue", &change.value);
         let is_allowed = self.is_allowed(host, change);
-        self.promise(Rule::Told, is_allowed.is_none_or(|is_allowed| is_allowed == answer.is_ok()), |_| {
+        let holds = is_allowed.is_none_or(|is_allowed| is_allowed == answer.is_ok())
+            || self.excuse(
+                Excuse::OnceDemoted,
+                is_allowed == Some(true) && self.oracle.specs.was_demoted(self.node_id(host)),
+            );
+        self.promise(Rule::Told, holds, |_| {
             format!(
                 "{host} answers the change {:?} of {:?} with {:?}",
                 change.value,
@@ -65,9 +74,6 @@ impl World {
         if is_own_drain || !self.host(host).is_manager() || is_demoted {
             return Some(is_own_drain);
         }
-        if self.oracle.specs.was_demoted(me) {
-            return None;
-        }
         let Subject::Node(subject) = change.subject else { return Some(true) };
 
         let view = self.oracle.view(host);
@@ -93,8 +99,11 @@ impl World {
         for entry in made.iter().filter_map(|signed| signed.entry().ok()) {
             let shown = self.oracle.view(host).spec(&entry.key()).map(|shown| shown.spec.clone());
             let is_shown = shown.as_ref().is_some_and(|shown| shown.value == entry.value);
-            let is_exempt = entry.key().field == SpecField::Ca || entry.is_deletion() && shown.is_none();
-            self.promise(Rule::Told, is_confirmed == is_shown || is_exempt || !is_confirmed && made.len() > 1, |_| {
+            let holds = is_confirmed == is_shown
+                || entry.is_deletion() && shown.is_none()
+                || !is_confirmed && made.len() > 1
+                || self.excuse(Excuse::RivalCaStep, entry.key().field == SpecField::Ca);
+            self.promise(Rule::Told, holds, |_| {
                 format!(
                     "{host} confirms {}: {is_confirmed}, and shows {}",
                     entry_words(&entry),
@@ -113,18 +122,16 @@ impl World {
         let stored = target.stored_spec(slot).and_then(|signed| signed.entry().ok());
         stored.is_some_and(|stored| stored.timestamp >= entry.timestamp)
             || target.stored_deletion(slot).is_some_and(|at| at >= entry.timestamp.at)
-            || self.oracle.specs.may_be_dropped(entry)
+            || self.excuse(Excuse::VoidEntry, self.oracle.specs.may_be_dropped(entry))
             // The last step of a rotation replaces the earlier steps.
             || entry.key().field == SpecField::Ca && self.holds(host, entry)
     }
 
     /// A node that starts has all entries of its disk.
     pub(super) fn judge_loaded_specs(&mut self, host: HostId) {
-        let lost = self
-            .host(host)
-            .stored_specs()
-            .filter_map(|signed| signed.entry().ok())
-            .find(|entry| !self.holds(host, entry) && !self.is_unproven(host, entry));
+        let lost = self.host(host).stored_specs().filter_map(|signed| signed.entry().ok()).find(|entry| {
+            !self.holds(host, entry) && !self.excuse(Excuse::UnprovenEntry, self.is_unproven(host, entry))
+        });
         self.promise(Rule::Told, lost.is_none(), |_| {
             format!("{host} starts without {}, which its disk has", maybe_entry(lost.as_ref()))
         });
@@ -162,7 +169,9 @@ impl World {
             Some(new) if new.timestamp > old.timestamp => _ = self.promises.replaced.insert(key, Arc::clone(old)),
             None if !old.is_deletion() && old.slot().1.is_none() => {
                 let lost = replaced.filter(|value| {
-                    !value.is_deletion() && !self.oracle.specs.may_be_dropped(value) && !self.cluster.has_several_cas()
+                    !value.is_deletion()
+                        && !self.oracle.specs.may_be_dropped(value)
+                        && !self.excuse(Excuse::ValueLostInRotation, self.cluster.has_several_cas())
                 });
                 self.promise(Rule::Told, lost.is_none(), |_| {
                     format!("{host} has lost {} to a void entry", maybe_entry(lost.as_deref()))
@@ -231,17 +240,23 @@ impl World {
             self.hosts().filter(is_member).filter(|member| !self.oracle.specs.is_removed(self.node_id(*member))).find(
                 |member| {
                     let trust = &self.host(*member).trust;
-                    trust.in_use != ca && (next == CaPhase::Only || trust.reserve != Some(ca))
-                        || next == CaPhase::Only && is_calm && self.host(*member).stored_specs().any(is_old)
+                    trust.in_use != ca && (next == CaPhase::Only || trust.reserve.map(|reserve| reserve.ca) != Some(ca))
+                        || next == CaPhase::Only
+                            && self.host(*member).stored_specs().any(is_old)
+                            && !self.excuse(Excuse::OldProofBesideFault, !is_calm)
                 },
             );
         // The members do not wait for a removed manager, and may be a rotation ahead of its list. Its steps are void.
-        self.promise(Rule::Told, behind.is_none() || self.oracle.specs.is_removed(self.node_id(host)), |_| {
-            format!(
-                "{host} is told that all members are ready for the step {}, but {} is not",
-                next.word(),
-                behind.unwrap_or(host)
-            )
-        });
+        self.promise(
+            Rule::Told,
+            behind.is_none() || self.excuse(Excuse::Removed, self.oracle.specs.is_removed(self.node_id(host))),
+            |_| {
+                format!(
+                    "{host} is told that all members are ready for the step {}, but {} is not",
+                    next.word(),
+                    behind.unwrap_or(host)
+                )
+            },
+        );
     }
 }

@@ -10,7 +10,7 @@ use gossipd::record::network::{Endpoint, EndpointId, EndpointName, EndpointState
 use gossipd::wire::endpoint_delta::{Body, Key, Scope};
 use gossipd_core::reserved::CHECK_FAILURE_LABEL;
 
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::scenario::service_workload::NETWORKS;
 use crate::scenario::write_workload::scope_number;
 use crate::world::World;
@@ -131,7 +131,7 @@ impl World {
     pub(super) fn judge_stored_tables(&mut self, host: HostId) {
         for (place, tables) in [("on its disk", self.tables_on_disk(host)), ("in force", self.tables_in_force(host))] {
             let is_right = self.promises.writes.get(&host).is_none_or(|told| told.allows(&tables));
-            self.promise(Rule::Told, is_right || self.is_cloned(host), |world| {
+            self.promise(Rule::Told, is_right || self.excuse(Excuse::Cloned, self.is_cloned(host)), |world| {
                 let sizes = |tables: &Tables| tables.values().map(BTreeMap::len).collect::<Vec<_>>();
                 let confirmed = world.promises.writes.get(&host).map(|told| sizes(&told.confirmed)).unwrap_or_default();
                 format!("{host} has other endpoints {place} than it has confirmed: {:?} in its networks, and not {confirmed:?}", sizes(&tables))

@@ -7,7 +7,7 @@ use gossipd::record::Status;
 use super::calm::{Disturbance, Harm, Look};
 use super::deadlines::RPC_US;
 use super::{LOOK_US, Topic};
-use crate::checks::Rule;
+use crate::checks::{Excuse, Rule};
 use crate::scenario::plan::{Disk, What};
 use crate::scenario::write_workload::ATTACHMENTS;
 use crate::world::World;
@@ -16,6 +16,15 @@ use crate::world::oracle::observed_endpoints::TableId;
 
 /// A node waits 10 s at most for its clock to pass a generation. If that is not enough, it waits 2 s for its disk, and goes on.
 const CLOCK_FAR_BEHIND_S: u64 = 6;
+
+/// The content of a table at its owner.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Content {
+    content: (u64, u32),
+    /// Since when the owner has it, and since when all nodes with complete tables do.
+    written_us: u64,
+    spread_us: u64,
+}
 
 impl World {
     pub(super) fn judge_views(&mut self, look: &Look) {
@@ -26,8 +35,13 @@ impl World {
             let joining = owner.filter(|owner| self.is_arriving(*owner, look));
             let unsent_us = joining.map_or(u64::MAX, |owner| self.host(owner).started_us());
             let has_spread = !self.running().any(|host| self.vouches_without(host, table));
-            let known = self.promises.contents.entry(table).or_insert((content, now_us));
-            *known = if known.0 == content && known.1 < unsent_us && has_spread { *known } else { (content, now_us) };
+            let new = Content { content, written_us: now_us, spread_us: now_us };
+            let known = self.promises.contents.entry(table).or_insert(new);
+            if known.content != content {
+                *known = new;
+            } else if known.spread_us >= unsent_us || !has_spread {
+                known.spread_us = now_us;
+            }
         }
         for host in self.hosts() {
             if look.quiet.contains_key(&host) {
@@ -69,6 +83,14 @@ impl World {
     /// A table has changed. Until the next look, it may change back to what the last look has seen.
     pub(in crate::world) fn note_new_content(&mut self, table: TableId) {
         self.promises.contents.remove(&table);
+        self.note_written();
+    }
+
+    /// Since when all nodes with complete tables have the present content of `table`; none: its owner has changed it after `written_us`.
+    pub(super) fn spread_since(&self, table: TableId, written_us: u64) -> Option<u64> {
+        let known = self.promises.contents.get(&table)?;
+        (known.content == self.oracle.endpoints.content(table) && known.written_us <= written_us)
+            .then_some(known.spread_us)
     }
 
     /// The node on `host` tells its programs how far they can trust its lists.
@@ -77,24 +99,16 @@ impl World {
             return;
         }
         self.reach_by_view(view);
-        if view.is_joined {
-            let (process, now_us) = (self.host(host).process(), self.now_us());
-            self.promises.joined_us.entry((host, process)).or_insert(now_us);
-        }
-        let (started_us, deadlines) = (self.host(host).started_us(), self.deadlines());
-        let calm_us = started_us.saturating_sub(deadlines.settle_us);
-        let is_calm = self.net.is_lossless()
-            && self.promises.calm.disturbances.iter().all(|fault| {
-                let is_restart = matches!(fault.fault.what, What::Kill { disk: Disk::Intact, new_address: false, .. });
-                fault.harm == Harm::Nothing || is_restart || !fault.lasts_after(calm_us)
-            });
-        if !is_calm || self.quiet_since(host).is_none() || self.oracle.endpoints.has_ambiguous() {
-            return;
+        self.note_claims(host, view);
+        if view.is_joined && !self.is_joined(host) {
+            self.judge_joining(host);
+            self.promises.joined_us.insert((host, self.host(host).process()), self.now_us());
         }
 
         // A start waits for other nodes until this time at most.
+        let started_us = self.host(host).started_us();
         if view.is_joined && self.now_us() < started_us + RPC_US {
-            let written_us = started_us.saturating_sub(deadlines.spread_us + LOOK_US);
+            let written_us = started_us.saturating_sub(self.deadlines().spread_us + LOOK_US);
             let lacking = self
                 .running()
                 .filter(|owner| *owner != host)
@@ -105,24 +119,57 @@ impl World {
         }
     }
 
-    /// A table that `owner` has had as it is since `written_us`, and that `observer` lacks, although it has been a member with `owner`.
+    /// Whether the cluster has had only restarts since the time to settle before the start of `host`.
+    fn has_started_in_calm(&self, host: HostId) -> bool {
+        let calm_us = self.host(host).started_us().saturating_sub(self.deadlines().settle_us);
+        self.promises.calm.disturbances.iter().all(|fault| {
+            let is_restart = matches!(fault.fault.what, What::Kill { disk: Disk::Intact, new_address: false, .. });
+            fault.harm == Harm::Nothing || is_restart || !fault.lasts_after(calm_us)
+        })
+    }
+
+    /// A table that `owner` has had as it is since `written_us`, and that `observer` lacks, although it lists `owner` as up.
     fn lacking_table(&self, observer: HostId, owner: HostId, written_us: u64) -> Option<TableId> {
         let (oracle, index) = (&self.oracle.endpoints, self.owner(owner));
+        // The first start of a node may find attachments on its disk.
+        let first_us = self.host(owner).first_started_us();
+        if first_us > written_us || !self.status(observer, owner).is_some_and(Status::is_up) {
+            return None;
+        }
+        let owner_us = self.spread_since((index, ATTACHMENTS), written_us)?;
+        let observer_us = self.spread_since((self.owner(observer), ATTACHMENTS), written_us)?;
+
         // What an owner writes as it stops may reach no other node.
-        let has_spread = |since_us: u64| {
-            let mut stops = self.disturbances(Harm::Process).filter(|fault| fault.hits(owner));
-            stops.all(|fault| {
-                fault.from_us > since_us + self.deadlines().spread_us
-                    || !fault.lasts_after(since_us.saturating_sub(LOOK_US))
+        let is_cut_short = |since_us: u64| {
+            self.disturbances(Harm::Process).filter(|fault| fault.hits(owner)).any(|fault| {
+                fault.from_us <= since_us + self.deadlines().spread_us
+                    && fault.lasts_after(since_us.saturating_sub(LOOK_US))
             })
         };
-        let is_old = |table: &TableId| {
-            self.promises.contents.get(table).is_some_and(|(content, since_us)| {
-                *content == oracle.content(*table) && *since_us <= written_us && has_spread(*since_us)
-            })
+        let is_excused = |table_us: u64| {
+            let times_us = [owner_us, observer_us, table_us];
+            self.excuses([
+                (Excuse::Cloned, oracle.has_ambiguous()),
+                (Excuse::TablesBesideFault, !self.has_started_in_calm(observer)),
+                (Excuse::TablesBesideLoss, !self.net.is_lossless()),
+                (Excuse::Removed, self.quiet_since(observer).and(self.quiet_since(owner)).is_none()),
+                (Excuse::OwnerWasDown, self.was_down_lately(owner, written_us)),
+                (Excuse::TableNotSpread, times_us.iter().any(|since_us| *since_us > written_us)),
+                (Excuse::WrittenAtStop, times_us.into_iter().chain([first_us]).any(is_cut_short)),
+            ])
         };
-        // Nodes vouch for no member that they list as down.
-        let member = self.host(owner).member();
+
+        let networks = oracle.networks(index).filter(|network| oracle.is_attached(self.owner(observer), *network));
+        let mut tables = std::iter::once(ATTACHMENTS).chain(networks).map(|scope| (index, scope));
+        let shown = self.oracle.view(observer).endpoints();
+        tables.find(|table| {
+            shown.content(*table) != oracle.content(*table)
+                && self.spread_since(*table, written_us).is_some_and(|table_us| !is_excused(table_us))
+        })
+    }
+
+    /// Whether some node may have listed `owner` as down after `written_us`. Nodes vouch for no such member.
+    fn was_down_lately(&self, owner: HostId, written_us: u64) -> bool {
         let was_away = |since_us: u64| {
             let mut away_us = since_us;
             for fault in self.disturbances(Harm::Process).filter(|fault| fault.hits(owner)) {
@@ -137,23 +184,9 @@ impl World {
             }
             false
         };
-        let was_down = self
-            .promises
-            .losses_us
-            .range((member, 0)..=(member, u64::MAX))
-            .any(|(_, at_us)| *at_us + RPC_US > written_us || was_away(*at_us));
-        let is_up =
-            !was_down && self.status(observer, owner).is_some_and(Status::is_up) && self.quiet_since(owner).is_some();
-        // The first start of a node may find attachments on its disk.
-        let first_us = self.host(owner).first_started_us();
-        let has_run = first_us <= written_us && has_spread(first_us);
-        let has_networks = [index, self.owner(observer)].iter().all(|member| is_old(&(*member, ATTACHMENTS)));
-        let networks = oracle.networks(index).filter(|network| oracle.is_attached(self.owner(observer), *network));
-        let mut tables = std::iter::once(ATTACHMENTS).chain(networks).map(|scope| (index, scope));
-        let shown = self.oracle.view(observer).endpoints();
-        tables.find(|table| {
-            is_up && has_run && has_networks && is_old(table) && shown.content(*table) != oracle.content(*table)
-        })
+        let member = self.host(owner).member();
+        let mut losses = self.promises.losses_us.range((member, 0)..=(member, u64::MAX));
+        losses.any(|(_, at_us)| *at_us + RPC_US > written_us || was_away(*at_us))
     }
 
     /// The node on `host` begins to send its generation: a start at this moment would take a higher generation.
@@ -167,8 +200,12 @@ impl World {
         let has_wrong_clock = self
             .disturbances(Harm::Nothing)
             .any(|fault| fault.hits(host) && matches!(fault.fault.what, What::Clock { .. }));
-        let is_safe = target.next_generation(now_us) > generation || generation > clock_s + CLOCK_FAR_BEHIND_S;
-        self.promise(Rule::Early, is_safe || has_wrong_clock, |_| {
+        let is_safe = target.next_generation(now_us) > generation
+            || self.excuses([
+                (Excuse::ClockFarBehind, generation > clock_s + CLOCK_FAR_BEHIND_S),
+                (Excuse::ClockStepped, has_wrong_clock),
+            ]);
+        self.promise(Rule::Early, is_safe, |_| {
             format!("{host} sends the generation {generation}, which its next start would repeat")
         });
     }
@@ -178,7 +215,9 @@ impl World {
         let started = |host: HostId| Some(self.node(host)?.member(self.node_id(host))?.meta?.started_generation);
         let mut others = self.hosts().filter(|other| *other != host && self.node_id(*other) == self.node_id(host));
         // The news may be of an earlier process of the other node.
-        let later = others.find(|other| self.host(*other).process() == 1 && started(*other) > started(host));
+        let later = others.find(|other| {
+            started(*other) > started(host) && !self.excuse(Excuse::YieldsToRestarted, self.host(*other).process() > 1)
+        });
         self.promise(Rule::Told, later.is_none(), |_| {
             format!("{host} yields to {}, which has started later", later.unwrap_or(host))
         });
@@ -190,21 +229,24 @@ impl World {
         let Some(((_, peer), _)) = peers.min_by_key(|(_, since_us)| **since_us) else { return };
         let Some(driver) = self.host(observer).driver() else { return };
         let (view, reasons) = (driver.view(), driver.node().health().reasons);
-        // A start needs the table of each network, and a sick member may be the only other member of a network.
-        let may_await_table = self.has_recent_silence(look.deadlines.settle_us);
         let has_clock_fault =
             self.disturbances(Harm::Nothing).any(|fault| matches!(fault.fault.what, What::Clock { .. }));
         let is_healthy = reasons.iter().all(|reason| *reason == Degraded::ClockSkew && has_clock_fault);
 
+        // A start needs the table of each network, and its syncs may go to sick members. `claims` bounds the wait.
+        let may_await_table = !view.is_joined && self.has_recent_silence(observer, look.deadlines.settle_us);
+        let is_excused = |world: &Self| world.excuse(Excuse::JoinBesideFault, may_await_table && !view.is_isolated);
+        let is_right = view.is_joined && !view.is_isolated;
+        self.promise_in_time(look, (observer, *peer, Topic::View), is_right, is_excused, |_| {
+            format!("{observer} reaches {peer}, and still tells its programs {view:?}")
+        });
         self.promise_in_time(
             look,
-            (observer, *peer, Topic::View),
-            (view.is_joined || may_await_table) && !view.is_isolated,
-            |_| format!("{observer} reaches {peer}, and still tells its programs {view:?}"),
+            (observer, *peer, Topic::Health),
+            is_healthy || !look.is_settled,
+            |_| false,
+            |_| format!("{observer} has no fault, and still reports {reasons:?}"),
         );
-        self.promise_in_time(look, (observer, *peer, Topic::Health), is_healthy || !look.is_settled, |_| {
-            format!("{observer} has no fault, and still reports {reasons:?}")
-        });
     }
 
     /// A node that no other node hears does not vouch for other members.
@@ -219,17 +261,18 @@ impl World {
         let is_mute = self.disturbances(Harm::Silence).filter(is_lasting).all(is_steady)
             && self.running().all(|other| other == host || self.net.drops_all(host, other));
         // Forged requests pass each cut.
-        let is_mute = is_mute
-            && !self
-                .disturbances(Harm::Nothing)
-                .any(|fault| fault.hits(host) && matches!(fault.fault.what, What::ForgedSpecs { .. }))
-            && !self.disturbances(Harm::Silence).any(|fault| matches!(fault.fault.what, What::Lies { .. }));
+        let is_forger = self
+            .disturbances(Harm::Nothing)
+            .any(|fault| fault.hits(host) && matches!(fault.fault.what, What::ForgedSpecs { .. }));
+        let has_liar = self.disturbances(Harm::Silence).any(|fault| matches!(fault.fault.what, What::Lies { .. }));
         let vouches =
             !driver.view().is_isolated && self.oracle.view(host).iter().any(|(_, row)| row.status == Status::Ready);
         let since_us =
             self.wrong_since((host, host, Topic::View), !(is_mute && vouches)).map(|us| us.max(self.turnover_us(host)));
         let limit_us = look.deadlines.settle_us + micros(self.cluster.config().alone_timeout);
-        self.promise(Rule::Late, since_us.is_none_or(|since_us| self.now_us() < since_us + limit_us), |_| {
+        let holds = since_us.is_none_or(|since_us| self.now_us() < since_us + limit_us)
+            || self.excuse(Excuse::AttackPassesCut, is_forger || has_liar);
+        self.promise(Rule::Late, holds, |_| {
             format!("{host} reaches no node, and still lists members as ready without being isolated")
         });
     }
@@ -245,13 +288,12 @@ impl World {
                 .all(|host| self.sound_since(*host, *third).is_some() && self.acquainted_since(*host, *third).is_some())
         };
         let is_silent = [original, clone].iter().any(|host| self.node(*host).is_none_or(Node::is_muted));
-        let is_right =
-            is_silent || !look.quiet.keys().any(is_witness) || self.oracle.specs.is_removed(self.node_id(clone));
+        let is_right = is_silent || !look.quiet.keys().any(is_witness);
         let since_us = self.wrong_since((original, clone, Topic::Clone), is_right);
         // Each of them has to learn twice that the other has taken a higher generation.
         let due_us = since_us.map(|since_us| since_us + 2 * look.deadlines.settle_us);
-        self.promise(Rule::Late, due_us.is_none_or(|due_us| self.now_us() < due_us), |_| {
-            format!("{original} and {clone} have one id, and both still speak")
-        });
+        let holds = due_us.is_none_or(|due_us| self.now_us() < due_us)
+            || self.excuse(Excuse::Removed, self.oracle.specs.is_removed(self.node_id(clone)));
+        self.promise(Rule::Late, holds, |_| format!("{original} and {clone} have one id, and both still speak"));
     }
 }

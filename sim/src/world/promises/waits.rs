@@ -11,7 +11,7 @@ use gossipd::record::{NodeId, Status, Version};
 use gossipd::wire::endpoint_delta::{Scope, VersionRef};
 
 use super::calm::{Harm, Look};
-use crate::checks::{Rule, maybe_entry};
+use crate::checks::{Excuse, Rule, maybe_entry};
 use crate::report::units::span;
 use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 use crate::world::World;
@@ -189,7 +189,7 @@ impl World {
         let stayed = wait.members.iter().filter(|then| still.iter().any(|now| now.id == then.id));
         let without =
             stayed.chain([&wait.by]).find(|member| !self.has_awaited(&wait, **member)).map(|member| member.host);
-        self.promise(Rule::Told, without.is_none() || self.is_cloned(host), |_| {
+        self.promise(Rule::Told, without.is_none() || self.excuse(Excuse::Cloned, self.is_cloned(host)), |_| {
             format!(
                 "the wait of {host} since {} returns, although {} lacks {}",
                 span(wait.at_us),
@@ -204,9 +204,10 @@ impl World {
         match &wait.awaited {
             Awaited::Specs(entries) => {
                 let has = |entry: &Arc<SpecEntry>| {
-                    self.has_on_disk(host, entry) || self.oracle.specs.had_invalid_later(host, entry)
+                    self.has_on_disk(host, entry)
+                        || self.excuse(Excuse::HiddenByVoidEntry, self.oracle.specs.had_invalid_later(host, entry))
                 };
-                entries.iter().all(has) || self.oracle.specs.is_removed(member.id)
+                entries.iter().all(has) || self.excuse(Excuse::Removed, self.oracle.specs.is_removed(member.id))
             }
             // Tables of other nodes are in memory only, and a node that detaches or forgets the owner drops them.
             Awaited::Table(version, written_us) => {
@@ -228,7 +229,10 @@ impl World {
                     && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
                 let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
                 let was_dropped = !is_held && self.may_detach_late(wait.by.host, version.scope, *written_us);
-                !holds || was_dropped || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
+                !holds
+                    || !self.owner_has(wait.by.host, *version)
+                    || is_held && !is_unapplied
+                    || self.excuse(Excuse::WriteOvertakesDetach, was_dropped)
             }
         }
     }
@@ -268,8 +272,8 @@ impl World {
                 )
             });
             if is_overdue
-                || now_us >= wait.at_us + 2 * look.deadlines.settle_us
                 || self.asked(wait.by.host).process != wait.by.process
+                || self.excuse(Excuse::WaitGivenUp, now_us >= wait.at_us + 2 * look.deadlines.settle_us)
             {
                 self.stop_waiting(&wait);
             } else {
