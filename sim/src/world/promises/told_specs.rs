@@ -208,6 +208,11 @@ impl World {
         });
     }
 
+    /// Whether `host` knows the rotation to `later` as one that has replaced the rotation to `earlier`.
+    fn is_later_rotation(&self, host: HostId, later: usize, earlier: usize) -> bool {
+        self.host(host).trust.trusted.iter().skip_while(|ca| **ca != earlier).any(|ca| *ca == later)
+    }
+
     /// A manager begins the next step of a rotation to `ca`: no member that it lists may be locked out by that, or lose the proof of an entry.
     pub(in crate::world) fn judge_ca_step(&mut self, host: HostId, ca: usize, next: CaPhase) {
         let anchors = Anchors::from(self.cluster.ca_numbered(ca).anchor());
@@ -240,7 +245,12 @@ impl World {
             self.hosts().filter(is_member).filter(|member| !self.oracle.specs.is_removed(self.node_id(*member))).find(
                 |member| {
                     let trust = &self.host(*member).trust;
-                    trust.in_use != ca && (next == CaPhase::Only || trust.reserve.map(|reserve| reserve.ca) != Some(ca))
+                    // A member has one reserve. It may have gone on to a rival rotation, and still accepts this CA.
+                    let is_ready = trust.trusted.contains(&ca)
+                        && trust
+                            .reserve
+                            .is_some_and(|reserve| reserve.ca == ca || self.is_later_rotation(*member, reserve.ca, ca));
+                    trust.in_use != ca && (next == CaPhase::Only || !is_ready)
                         || next == CaPhase::Only
                             && self.host(*member).stored_specs().any(is_old)
                             && !self.excuse(Excuse::OldProofBesideFault, !is_calm)
