@@ -8,6 +8,7 @@ use gossipd::node::micros;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::faults::FaultKind;
+use super::parts::{Call, CallKind};
 use super::{Draft, MS, SECOND_US};
 use crate::scenario::plan::{Disk, Effect, Fault, Path, SpecSetting, What};
 use crate::world::promises::deadlines::Deadlines;
@@ -32,7 +33,13 @@ const KILL: What = What::Kill { disk: Disk::Intact, new_address: false, announce
 const CRASH: What = What::Crash { disk: Disk::Intact, new_address: false };
 
 impl Draft {
-    /// The hosts that are members at that time and have their ids for themselves, in a random order.
+    /// Whether `host` starts again at another address. Nodes that do so together cannot find each other.
+    fn moves(&self, host: usize) -> bool {
+        let mut faults = self.plan.faults.iter().filter(|fault| fault.hosts.contains(&host));
+        faults.any(|fault| matches!(fault.what, What::Crash { new_address: true, .. }))
+    }
+
+    /// The hosts that are members at that time and have their ids for themselves, in a random order. Those that move come last.
     fn lasting_members(&mut self, at_us: u64) -> Vec<usize> {
         let plan = &self.plan;
         let is_lost = |host: &usize| {
@@ -44,6 +51,7 @@ impl Draft {
         };
         let mut hosts: Vec<_> = (0..self.nodes).filter(|host| !is_lost(host)).collect();
         hosts.shuffle(&mut self.rng);
+        hosts.sort_by_key(|host| self.moves(*host));
         hosts
     }
 
@@ -51,7 +59,10 @@ impl Draft {
     /// `end_us`; none: no node could watch the death.
     pub(super) fn death(&mut self, storm: &Range<u64>, end_us: u64, deadlines: Deadlines) -> Option<u64> {
         let members = self.lasting_members(storm.end);
-        let [victim, _witness, third @ ..] = members.as_slice() else { return None };
+        let [witness, victim, third @ ..] = members.as_slice() else { return None };
+        if self.moves(*witness) {
+            return None;
+        }
         // The nodes that the storm has stopped have to hear of the victim first.
         let at_us = storm.end + self.within(SECOND_US..3 * SECOND_US);
         let silence_us = deadlines.unheard_us.max(deadlines.settle_us + micros(self.plan.config().alone_timeout));
@@ -152,6 +163,19 @@ impl Draft {
 
         // Programs register again, and a rotation goes on. Then their changes have to spread.
         let queue_us = plan.operator_actions.len() as u64 * 10 * MS;
-        calm_us + queue_us + (deadlines.settle_us + 4 * SECOND_US).max(deadlines.spread_us + 11 * SECOND_US)
+        let length_us = (deadlines.settle_us + 4 * SECOND_US).max(deadlines.spread_us + 11 * SECOND_US);
+        self.reunite(calm_us) + queue_us + length_us
+    }
+
+    /// If nodes may have lost each other's addresses, operators run `gossipctl join` on all of them. Returns when the nodes should have met.
+    fn reunite(&mut self, at_us: u64) -> u64 {
+        let movers: Vec<_> = (0..self.nodes).filter(|host| self.moves(*host)).collect();
+        // The first host is the contact of all others.
+        if movers.len() < 2 && movers != [0] {
+            return at_us;
+        }
+        let calls = (0..self.nodes).map(|host| Call { at_us: at_us + SECOND_US, host, what: CallKind::JoinAgain });
+        self.hunt.calls.extend(calls);
+        at_us + 10 * SECOND_US
     }
 }

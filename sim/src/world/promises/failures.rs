@@ -107,15 +107,14 @@ impl World {
         let others = self.promises.calm.turnover_us.iter().filter(|(host, _)| **host != subject);
         // A member that has been gone for long is down, and takes no part.
         let is_long_gone = |fault: &Disturbance| fault.harm == Harm::Process && fault.from_us <= calm_us;
-        let faults = self
-            .promises
-            .calm
-            .disturbances
-            .iter()
-            .filter(|fault| fault.harm != Harm::Nothing && fault.lasts_after(calm_us) && !is_long_gone(fault));
+        let all = self.promises.calm.disturbances.iter();
+        let faults: Vec<_> = all
+            .filter(|fault| fault.harm != Harm::Nothing && fault.lasts_after(calm_us) && !is_long_gone(fault))
+            .collect();
         let survivors = look.quiet.len();
         others.into_iter().all(|(_, us)| *us <= calm_us)
             && self.host(subject).started_us() <= calm_us
+            && faults.len() <= 1
             && faults.into_iter().all(|fault| fault.from_us == at_us && fault.fault.hosts == [subject.index()])
             && self.running().all(|host| host == subject || look.quiet.contains_key(&host))
             && look.connected.len() == survivors * survivors.saturating_sub(1)
