@@ -1,9 +1,10 @@
 //! The scenario `hunt`: what it draws, what a sweep says about it, and the faults that it has found.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use gossip_sim::results::outcome::Verdict;
+use gossip_sim::checks::EXCUSES;
+use gossip_sim::results::outcome::{Outcome, Verdict};
 use gossip_sim::scenario::catalogue;
 use gossip_sim::scenario::hunt::parts::{CallKind, Moment};
 use gossip_sim::scenario::kinds::{EventClass, KINDS};
@@ -17,6 +18,7 @@ use crate::files::sim;
 const EVENTS: &str = include_str!("../../../src/core/node/events.rs");
 const SPEC: &str = include_str!("../../../src/core/record/spec.rs");
 const NODE: &str = include_str!("../../../src/core/node/mod.rs");
+const CORNER_CASES: &str = include_str!("../../corner-cases.md");
 const DRIVER: &str = include_str!("../../../src/core/driver/mod.rs");
 
 /// The variants of an enum, such as `Command::Leave`.
@@ -97,15 +99,94 @@ fn sweep_counts_the_rare_states_and_fails_for_an_unreached_state_only_on_request
     assert!(code == 1 && text.contains("states that no run has reached: "), "{text}");
 }
 
+#[test]
+#[ignore = "long"]
+fn sweep_counts_the_checks_of_each_rule_and_each_excuse() {
+    let (_, text, _) = sim(Path::new("."), &["sweep", "hunt", "--seeds", "1..5"]);
+    // The runs and the checks in the row with this name.
+    let counts = |name: &str| -> Vec<u64> {
+        let row = text.lines().find(|line| line.split_whitespace().next() == Some(name)).expect(name);
+        row.split_whitespace().skip(1).take(2).map(|count| count.parse().unwrap()).collect()
+    };
+    for rule in ["Told", "Calm", "Late", "Early", "Rest", "Claims"] {
+        assert!(matches!(counts(rule)[..], [runs @ 1..=4, checks] if checks > runs), "{rule}: {text}");
+    }
+    assert!(EXCUSES.iter().all(|(name, _)| counts(name).len() == 2));
+    assert!(counts("faulty_pair")[1] > 0, "{text}");
+}
+
+#[test]
+#[ignore = "long"]
+fn runs_hold_a_failure_to_a_deadline_and_end_with_the_full_comparison() {
+    let outcomes: Vec<_> =
+        (1..41).into_par_iter().map(|seed| run_plan(&catalogue::plan("hunt", seed).unwrap())).collect();
+    let runs = |state: &str| outcomes.iter().filter(|outcome| outcome.figures[&format!("reached_{state}")] > 0).count();
+    assert_eq!(runs("failure_deadline"), 40);
+    assert!(runs("last_audit") >= 38, "{}", runs("last_audit"));
+    assert!(runs("last_audit_with_loss") + 1 >= runs("packet_loss").max(5));
+}
+
+#[test]
+fn removal_of_a_manager_rotates_the_ca_with_a_key_that_the_third_manager_has_to_fetch() {
+    let mut plan = Plan::from_toml(include_str!("../found/member-goes-on-to-a-rival-rotation.toml")).unwrap();
+    plan.faults.clear();
+    plan.hunt.as_mut().unwrap().calls.clear();
+    let outcome = run_plan(&plan);
+    assert_eq!(outcome.verdict, Verdict::Passed, "{}", report::text(&outcome));
+    assert!(outcome.figures["reached_ca_key_missing"] > 0);
+    assert_eq!(outcome.figures["reached_ca_rotated"], 2, "each of the two remaining managers ends it");
+}
+
+#[test]
+fn page_of_corner_cases_has_each_excuse_and_no_other() {
+    let rows = CORNER_CASES.lines().filter(|line| line.starts_with("| `"));
+    let expected: Vec<_> = EXCUSES.iter().map(|(name, what)| format!("| `{name}` | {what} |")).collect();
+    assert_eq!(rows.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn page_of_corner_cases_has_each_known_fault_and_no_other() {
+    let rows = CORNER_CASES.lines().filter(|line| line.contains("](tests/known/"));
+    let row = |path: &PathBuf| {
+        let text = std::fs::read_to_string(path).unwrap();
+        let what = text.lines().next().and_then(|line| line.strip_prefix("# ")).expect("a comment in the first line");
+        format!("| [{0}](tests/known/{0}.toml) | {what} |", path.file_stem().unwrap().display())
+    };
+    assert_eq!(rows.collect::<Vec<_>>(), plan_files("known").iter().map(row).collect::<Vec<_>>());
+}
+
+/// The plans in a folder of `sim/tests`, by name. Git keeps no empty folder.
+fn plan_files(folder: &str) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder));
+    let mut paths: Vec<_> = files.into_iter().flatten().map(|file| file.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+fn run_file(path: &Path) -> Outcome {
+    run_plan(&Plan::from_toml(&std::fs::read_to_string(path).unwrap()).unwrap())
+}
+
 /// Each file is a shrunk run that has failed for a fault of the core, or of a check.
 #[test]
 #[ignore = "long"]
 fn plans_that_have_found_faults_pass() {
-    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found")).unwrap();
-    let paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    let paths = plan_files("found");
     assert!(!paths.is_empty());
     paths.par_iter().for_each(|path| {
-        let outcome = run_plan(&Plan::from_toml(&std::fs::read_to_string(path).unwrap()).unwrap());
+        let outcome = run_file(path);
         assert_eq!(outcome.verdict, Verdict::Passed, "{}\n{}", path.display(), report::text(&outcome));
     });
+}
+
+/// Each file is a shrunk run that fails for a fault that is not mended.
+#[test]
+#[ignore = "long"]
+fn plans_of_known_faults_still_fail() {
+    let passing: Vec<_> =
+        plan_files("known").into_par_iter().filter(|path| run_file(path).verdict == Verdict::Passed).collect();
+    assert!(
+        passing.is_empty(),
+        "{passing:#?}: if the fault is mended, move its plan to sim/tests/found; otherwise give the plan a seed that shows the fault"
+    );
 }
