@@ -34,7 +34,7 @@ excuses! {
     MutedProber "muted_prober": "A failed node stays suspect while the observer has fewer than two healthy peers, and another member is the muted copy of a disk.",
     Isolated "isolated": "A node that says that it is isolated, or has just said so, keeps a failed member in its list as it was.",
     StalledObserver "stalled_observer": "A node that is paused, overloaded or out of descriptors, or has just been, still lists a failed member as ready.",
-    RepeatedVerdict "repeated_verdict": "A running node stays down for up to a minute if the same single member gives it up twice in a row.",
+    RepeatedVerdict "repeated_verdict": "A running node stays down for 8 s longer if the same single member gives it up twice in a row.",
     SharedAddress "shared_address": "A node lists the old and the new node at one address for over 2 s while a fault keeps it from probing them.",
     AttackPassesCut "attack_passes_cut": "A node that is cut off does not say that it is isolated, because the simulator's forged packets pass each cut.",
 

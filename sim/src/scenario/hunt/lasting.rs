@@ -39,7 +39,7 @@ impl Draft {
         faults.any(|fault| matches!(fault.what, What::Crash { new_address: true, .. }))
     }
 
-    /// The hosts that are members at that time and have their ids for themselves, in a random order. Those that move come last.
+    /// The hosts that are members at that time and have their ids for themselves, in a random order. Those that others may not know come last.
     fn lasting_members(&mut self, at_us: u64) -> Vec<usize> {
         let plan = &self.plan;
         let is_lost = |host: &usize| {
@@ -51,8 +51,16 @@ impl Draft {
         };
         let mut hosts: Vec<_> = (0..self.nodes).filter(|host| !is_lost(host)).collect();
         hosts.shuffle(&mut self.rng);
-        hosts.sort_by_key(|host| self.moves(*host));
+        hosts.sort_by_key(|host| (self.moves(*host), self.is_newcomer(*host)));
         hosts
+    }
+
+    /// Whether a new node starts on `host` during the run. It may miss a CA rotation.
+    fn is_newcomer(&self, host: usize) -> bool {
+        let mut faults = self.plan.faults.iter().filter(|fault| fault.hosts.contains(&host));
+        faults.any(|fault| {
+            matches!(fault.what, What::Kill { disk: Disk::Wiped, .. } | What::Crash { disk: Disk::Wiped, .. })
+        }) || self.plan.hosts.get(host).is_some_and(|host| host.start_us > SECOND_US)
     }
 
     /// A node dies as `storm` ends, and other nodes may be sick for the whole round. Returns when the round ends, which is no earlier than

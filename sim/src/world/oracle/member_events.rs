@@ -107,6 +107,7 @@ impl World {
         if before.addr == identity.addr {
             self.log(host, || format!("takes the new generation {}", identity.generation));
             self.note_moment(host, Moment::Returning);
+            self.judge_new_generation(host, before.generation);
             let is_healthy = self.is_healthy(host);
             self.oracle.observations.note_new_generation(is_healthy);
         }

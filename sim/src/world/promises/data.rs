@@ -36,7 +36,7 @@ impl World {
     /// A node that has not joined compares no digests. It syncs with random members, which a fault may keep from answering. `claims` bounds
     /// that time.
     fn excuse_late_join(&self, look: &Look, host: HostId) -> bool {
-        let is_joining = self.node(host).is_some_and(|node| !node.is_joined());
+        let is_joining = self.node(host).is_some_and(|node| !node.has_synced());
         self.excuse(Excuse::JoinBesideFault, is_joining && self.has_recent_silence(host, look.deadlines.settle_us))
     }
 

@@ -88,7 +88,10 @@ impl World {
         }
         match new.status {
             Status::Suspect if cause == Cause::ProbeTimeout => self.judge_suspicion(observer, subject),
-            Status::Down => self.judge_down(observer, subject, old),
+            Status::Down => {
+                self.judge_down(observer, subject, old);
+                self.judge_lone_verdict(observer, subject);
+            }
             _ => {}
         }
     }
@@ -141,7 +144,7 @@ impl World {
             self.promises.listed_us.get(&(observer, self.host(subject).member())).copied().unwrap_or_default();
         let is_new = listed_us.max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
         // A node that joins spares its link, and answers only the first of several pings. One lost packet can then fail a probe.
-        let is_sparing = self.node(subject).is_some_and(|node| !node.is_joined());
+        let is_sparing = self.node(subject).is_some_and(|node| !node.has_synced());
         let has_reason = self.host(subject).identity().is_none()
             || self.has_moved(subject)
             || !self.silences(observer, subject).is_empty()
@@ -218,10 +221,53 @@ impl World {
         });
     }
 
+    /// A node whose own link or process has a fault does not give up a member that all other members reach, unless it has given them up, too.
+    fn judge_lone_verdict(&mut self, observer: HostId, subject: HostId) {
+        let calm_us = self.now_us().saturating_sub(self.deadlines().settle_us);
+        let is_calm = |since_us: Option<u64>| since_us.is_some_and(|since_us| since_us <= calm_us);
+        let others: Vec<_> = self.hosts().filter(|other| ![observer, subject].contains(other)).collect();
+        let reaches_subject = |other: &HostId| {
+            is_calm(self.quiet_since(*other))
+                && is_calm(self.sound_since(*other, subject))
+                && is_calm(self.acquainted_since(*other, subject))
+        };
+        let is_gone = |other: &HostId| !self.is_running(*other) && self.turnover_us(*other) <= calm_us;
+        if !is_calm(self.quiet_since(subject)) || !others.iter().all(|other| reaches_subject(other) || is_gone(other)) {
+            return;
+        }
+
+        let prober = others
+            .into_iter()
+            .find(|other| self.is_running(*other) && self.status(observer, *other) == Some(Status::Ready));
+        let holds = prober.is_none() || self.excuse_strangers(observer, subject);
+        self.promise(Rule::Early, holds, |_| {
+            format!(
+                "{observer} lists {subject} as down on its own word, although {} reaches it",
+                prober.unwrap_or(observer)
+            )
+        });
+    }
+
+    /// The running node on `host` has replaced `generation` at the same address. Other nodes then sync and drop state, so it needs a reason.
+    pub(in crate::world) fn judge_new_generation(&mut self, host: HostId, generation: u64) {
+        if !self.promises.are_judged {
+            return;
+        }
+        let member = self.host(host).member();
+        let has_liar = self.disturbances(Harm::Silence).any(|fault| matches!(fault.fault.what, What::Lies { .. }));
+        let has_reason = self.promises.given_up_us.contains_key(&(member, generation))
+            || self.oracle.members.has_gone_back(member)
+            || self.is_cloned(host)
+            || has_liar;
+        self.promise(Rule::Early, has_reason, |_| {
+            format!("{host} takes a new generation, although no node has listed its generation {generation} as down")
+        });
+    }
+
     /// The node on `host` says that it is isolated: some member or path has to be silent, and not only to refuse connections.
     pub(super) fn judge_isolation(&mut self, host: HostId) {
         let since_us = self.now_us().saturating_sub(self.deadlines().settle_us);
-        let is_joining = self.node(host).is_some_and(|node| !node.is_joined());
+        let is_joining = self.node(host).is_some_and(|node| !node.has_synced());
         let is_reason = |fault: &Disturbance| match fault.fault.what {
             What::Kill { new_address, .. } => new_address,
             What::Leave => false,

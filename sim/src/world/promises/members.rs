@@ -16,9 +16,8 @@ use crate::world::rare_states::Rare;
 
 /// Gossip of metadata can miss a node. Then two digests in a row differ, a second apart, and lead to a sync.
 const REPAIR_US: u64 = 3_000_000;
-/// A node believes the same member again that it is down after this time for each third node, and after a minute at most.
-const DISBELIEF_SHARE_US: u64 = 8_000_000;
-const DISBELIEF_MAX_US: u64 = 60_000_000;
+/// A node believes the same member again that it is down after this time, if there is a third node.
+const DISBELIEF_US: u64 = 8_000_000;
 
 fn word(row: Option<&Row>) -> &'static str {
     row.map_or("not listed", |row| row.status.word())
@@ -86,9 +85,7 @@ impl World {
     fn believed_us(&self, observer: HostId, subject: HostId) -> Option<u64> {
         let returned_us = self.promises.returned_us.get(&(observer, self.host(subject).member()))?;
         let tellers = self.running().filter(|host| self.status(*host, subject) == Some(Status::Down));
-        let third_nodes = self.running_count().saturating_sub(2);
-        (third_nodes > 0 && tellers.eq([observer]))
-            .then(|| returned_us + (third_nodes * DISBELIEF_SHARE_US).min(DISBELIEF_MAX_US))
+        (self.running_count() > 2 && tellers.eq([observer])).then(|| returned_us + DISBELIEF_US)
     }
 
     /// Connected nodes list each other as they are.

@@ -49,7 +49,7 @@ impl World {
             let Some(member) = self.oracle.members.find(meta.head.owner) else { continue };
             self.judge_stored_member(host, meta.head.owner, member);
             if down_since_ms.is_none() {
-                self.judge_patience(host, member);
+                self.judge_patience(host, member, meta.head.version.generation);
             }
         }
     }
@@ -83,8 +83,11 @@ impl World {
     }
 
     /// A member that was up before the start gets 10 s from the time at which this node has found any member, unless a joined member vouches.
-    fn judge_patience(&mut self, host: HostId, member: usize) {
-        let is_unheard = self.oracle.view(host).get(member).is_some_and(|row| row.identity.generation == 0);
+    fn judge_patience(&mut self, host: HostId, member: usize, generation: u64) {
+        // A peer may have seen it fail.
+        let has_failed = self.promises.given_up_us.range((member, generation)..=(member, u64::MAX)).next().is_some();
+        let is_unheard =
+            !has_failed && self.oracle.view(host).get(member).is_some_and(|row| row.identity.generation == 0);
         let met_us = self.promises.starts.met_us.get(&(host, self.host(host).process())).copied();
         let Some(met_us) = met_us.filter(|_| is_unheard) else { return };
         let started_us = self.host(host).started_us();

@@ -77,7 +77,7 @@ impl World {
             self.host(other).process() == 1
                 && self.oracle.view(other).endpoints().content(table) != self.oracle.endpoints.content(table)
         };
-        self.node(owner).is_some_and(|node| !node.is_joined() || is_new && self.running().any(is_lacking))
+        self.node(owner).is_some_and(|node| !node.has_synced() || is_new && self.running().any(is_lacking))
     }
 
     /// A table has changed. Until the next look, it may change back to what the last look has seen.
