@@ -192,10 +192,7 @@ pub enum Effect {
     /// All packets are dropped, also those under way.
     Cut,
     /// The same, and the sender's kernel refuses each connection at once, as with a `blackhole` route.
-    NoRoute {
-        /// The daemon takes the error for trouble of its own machine, and not of the way.
-        seems_local: bool,
-    },
+    NoRoute,
     /// Independent loss.
     Loss {
         /// Parts per million.
@@ -254,7 +251,7 @@ pub enum Effect {
 impl Effect {
     /// Whether no packet passes.
     pub const fn is_cut(self) -> bool {
-        matches!(self, Self::Cut | Self::NoRoute { .. })
+        matches!(self, Self::Cut | Self::NoRoute)
     }
 }
 
@@ -391,7 +388,7 @@ impl What {
             Self::Lies { .. } => "lies",
             Self::Net { effect, .. } => match effect {
                 Effect::Cut => "cut",
-                Effect::NoRoute { .. } => "no-route",
+                Effect::NoRoute => "no-route",
                 Effect::Loss { .. } => "loss",
                 Effect::Burst { .. } => "burst",
                 Effect::Delay { .. } => "delay",

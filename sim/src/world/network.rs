@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd::node::RpcError;
 use rand::RngExt;
 use rand::rngs::ChaCha12Rng;
 
@@ -88,7 +87,7 @@ impl NetFault {
     /// Whether this fault drops a packet.
     fn drops(&mut self, from: HostId, to: HostId, len: usize) -> bool {
         match self.effect {
-            Effect::Cut | Effect::NoRoute { .. } => {
+            Effect::Cut | Effect::NoRoute => {
                 self.hits += 1;
                 true
             }
@@ -269,13 +268,14 @@ impl Net {
         false
     }
 
-    /// The error with which a connection from `from` to `to` fails at once. Counts as a hit.
-    pub(crate) fn route_error(&mut self, from: HostId, to: HostId) -> Option<RpcError> {
-        self.faults.iter_mut().filter(|fault| !fault.udp_only && fault.matcher.matches(from, to)).find_map(|fault| {
-            let Effect::NoRoute { seems_local } = fault.effect else { return None };
-            fault.hits += 1;
-            Some(if seems_local { RpcError::NotSent } else { RpcError::Unreachable })
-        })
+    /// Whether a connection from `from` to `to` fails at once. Counts as a hit.
+    pub(crate) fn lacks_route(&mut self, from: HostId, to: HostId) -> bool {
+        let refuses = |fault: &&mut NetFault| {
+            fault.effect == Effect::NoRoute && !fault.udp_only && fault.matcher.matches(from, to)
+        };
+        let Some(fault) = self.faults.iter_mut().find(refuses) else { return false };
+        fault.hits += 1;
+        true
     }
 
     /// Whether no cut exists between two hosts, in either direction.

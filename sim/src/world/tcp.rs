@@ -57,10 +57,8 @@ impl World {
             self.hit(client, &[HostFault::NoDescriptors]);
             return self.schedule(self.now_us(), SimEvent::NotSent { connection });
         }
-        match self.hosts.at(to).and_then(|server| self.net.route_error(client, server)) {
-            Some(RpcError::NotSent) => return self.schedule(self.now_us(), SimEvent::NotSent { connection }),
-            Some(_) => return self.schedule(self.now_us(), SimEvent::ConnectTimeout { connection }),
-            None => {}
+        if self.hosts.at(to).is_some_and(|server| self.net.lacks_route(client, server)) {
+            return self.schedule(self.now_us(), SimEvent::ConnectTimeout { connection });
         }
         self.schedule(deadline_us, SimEvent::RpcTimeout { connection });
         if timeout > CONNECT_DEADLINE {

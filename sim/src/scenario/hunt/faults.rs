@@ -199,7 +199,7 @@ impl Draft {
         let ppm = u32::try_from(self.within(50_000..800_000)).unwrap_or(PPM);
         let effect = match (kind, self.below(6)) {
             (FaultKind::BrokenLink, _) => return self.broken_link(both, time),
-            (FaultKind::NoRoute, _) => self.no_route(),
+            (FaultKind::NoRoute, _) => Effect::NoRoute,
             (FaultKind::Loss, 0..4) => Effect::Loss { ppm },
             (FaultKind::Loss, _) => Effect::Burst { enter_ppm: 50_000, leave_ppm: 100_000, bad_ppm: ppm },
             (FaultKind::Delay, 0..4) => Effect::Delay { delay_us: self.around(MS..SECOND_US), jitter_us: 20 * MS },
@@ -216,11 +216,6 @@ impl Draft {
         self.add_varied(What::Net { path, effect }, hosts, time);
     }
 
-    /// The errors of a `blackhole` route, or of a firewall that refuses to send.
-    pub(super) fn no_route(&mut self) -> Effect {
-        Effect::NoRoute { seems_local: self.chance(50) }
-    }
-
     /// Two hosts, or their regions, do not reach each other. No host is sick.
     fn broken_link(&mut self, both: bool, time: Range<u64>) {
         let one = self.any_host();
@@ -231,7 +226,7 @@ impl Draft {
             (0..self.nodes).filter(|next| *next == host || is_with(next)).collect()
         };
         let path = Path { from: side(one), to: side(other), both, ..Path::default() };
-        let effect = if self.fault_kinds.contains(&FaultKind::NoRoute) { self.no_route() } else { Effect::Cut };
+        let effect = if self.fault_kinds.contains(&FaultKind::NoRoute) { Effect::NoRoute } else { Effect::Cut };
         self.add_varied(What::Net { path, effect }, Vec::new(), time);
     }
 

@@ -121,7 +121,7 @@ impl Draft {
 
     /// A cut that is silent, or that each connection notices at once.
     fn any_cut(&mut self) -> Effect {
-        if self.chance(50) { Effect::Cut } else { self.no_route() }
+        if self.chance(50) { Effect::Cut } else { Effect::NoRoute }
     }
 
     /// Two sites lose each other for `time`. The smaller site may restart at the end of `storm`, when it has given up the larger site.
