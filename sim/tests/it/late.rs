@@ -234,7 +234,7 @@ fn first_sync_at_128_kbit_ends_within_15_s_and_no_node_is_down() {
 
         let began_us = world.now_us();
         world.start(slow);
-        let joined_us = world.run_until(began_us + 60 * SECOND, |world| world.node(slow).unwrap().is_joined());
+        let joined_us = world.run_until(began_us + 60 * SECOND, |world| world.node(slow).unwrap().has_synced());
         world.run_for(20 * SECOND);
         let (took_us, counts) = (joined_us.map(|us| us - began_us), world.observations().counts());
         println!(
@@ -258,7 +258,7 @@ fn first_sync_on_a_link_that_the_probes_of_all_members_could_fill_ends_within_15
         world.set_contacts(slow, &hosts[..1]);
 
         world.start(slow);
-        let joined_us = world.run_until(world.now_us() + 15 * SECOND, |world| world.node(slow).unwrap().is_joined());
+        let joined_us = world.run_until(world.now_us() + 15 * SECOND, |world| world.node(slow).unwrap().has_synced());
         assert!(joined_us.is_some(), "seed {seed}");
     }
 }
@@ -314,7 +314,7 @@ fn first_sync_with_endpoints_at_128_kbit_ends_within_15_s_after_each_kind_of_sta
         } else {
             world.restart(slow)
         }
-        let joined_us = world.run_until(began_us + 15 * SECOND, |world| world.node(slow).unwrap().is_joined());
+        let joined_us = world.run_until(began_us + 15 * SECOND, |world| world.node(slow).unwrap().has_synced());
         world.run_for(20 * SECOND);
 
         let changes = world.observations().changes().iter();

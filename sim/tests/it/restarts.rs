@@ -50,7 +50,7 @@ fn one_restart_is_complete_with_its_first_sync_also_beside_a_dead_member() {
             world.run_for(pause_us);
             world.kill(hosts[1]);
             world.restart_with(hosts[1], Disk::Intact, false);
-            let has_synced = |world: &World| world.node(hosts[1]).is_some_and(Node::is_joined);
+            let has_synced = |world: &World| world.node(hosts[1]).is_some_and(Node::has_synced);
             world.run_until(world.now_us() + 9 * SECOND, has_synced).expect("a sync");
             assert!(is_complete(&world, hosts[1]), "seed {seed}, {dies}, {pause_us}");
             world.run_for(2 * SECOND);

@@ -71,7 +71,7 @@ fn joining_node_knows_all_members_after_one_sync() {
     let joiner = world.spawn(&hosts[..1]);
     let began_us = world.now_us();
     let deadline_us = began_us + SECOND;
-    let joined_us = world.run_until(deadline_us, |world| world.node(joiner).unwrap().is_joined()).unwrap();
+    let joined_us = world.run_until(deadline_us, |world| world.node(joiner).unwrap().has_synced()).unwrap();
     assert!(joined_us - began_us <= 2 * MS, "one round trip, not {} µs", joined_us - began_us);
     for host in &hosts {
         assert_eq!(world.status(joiner, *host), Some(Status::Ready), "{host}");
