@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use gossip_sim::results::aggregate::{self, SweepBound};
+use gossip_sim::results::known_faults::KnownFaults;
 use gossip_sim::results::outcome::{Outcome, Protocol, Verdict};
 use gossip_sim::run::{run_logged, run_plan};
 use gossip_sim::scenario::{Scenario, catalogue};
@@ -18,7 +19,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use rayon::prelude::*;
 
 use super::real::program;
-use crate::{ALLOW_PROGRAM, Baseline, code, protocol, write_json};
+use crate::{ALLOW_PROGRAM, Baseline, code, plan_file, protocol, write_json};
 
 /// Failed runs that are printed in full. For the others only the command to repeat them is printed.
 const PRINTED_MAX: usize = 6;
@@ -88,8 +89,11 @@ pub(crate) struct Flags {
     /// Fail if no run of `hunt` reaches one of its rare states
     #[arg(long)]
     all_states: bool,
+    /// Plans of known faults: list the runs that fail like them, and pass if these are at most 1 in 100
+    #[arg(long, value_name = "PLAN", num_args = 0..)]
+    known: Vec<PathBuf>,
     /// Run files that have a program, on real daemons (Linux, root)
-    #[arg(long, requires = "names", conflicts_with_all = ["time", "quick", "summary", "baseline", "verbose", "all_states"])]
+    #[arg(long, requires = "names", conflicts_with_all = ["time", "quick", "summary", "baseline", "verbose", "all_states", "known"])]
     real: bool,
     #[arg(long, help = ALLOW_PROGRAM, requires = "real")]
     allow_program: bool,
@@ -170,6 +174,7 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
         }
         return program::sweep(&plans, &pool(flags.jobs.max(1))?, flags.allow_program, flags.json.as_deref(), out);
     }
+    let known = known_faults(&flags.known)?;
     let (mut outcomes, mut seeds) = (Vec::new(), from..to);
     let pool = pool(flags.jobs)?;
     loop {
@@ -199,7 +204,19 @@ pub(crate) fn sweep(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8> {
         }
         seeds = seeds.end..seeds.end + (to - from);
     }
-    print_results(flags, &jobs, outcomes, out)
+    print_results(flags, &jobs, &known, outcomes, out)
+}
+
+/// Runs the plans of known faults.
+fn known_faults(paths: &[PathBuf]) -> anyhow::Result<KnownFaults> {
+    let mut known = KnownFaults::default();
+    for path in paths {
+        let name = path.display().to_string();
+        let plan = plan_file(path, 1)?
+            .with_context(|| format!("{name} is no plan: --known takes files that 'gossip-sim shrink' has written"))?;
+        known.add(&name, &run_plan(&plan));
+    }
+    Ok(known)
 }
 
 /// Drops what only the report of a failed run shows, so that the runs of a night fit into memory.
@@ -213,13 +230,17 @@ fn slim(outcome: Outcome) -> Outcome {
 fn print_results(
     flags: &Flags,
     jobs: &[Job],
+    known: &KnownFaults,
     made: Vec<(String, u64, Result<Outcome, String>)>,
     out: &mut impl Write,
 ) -> anyhow::Result<u8> {
-    let (mut outcomes, mut failed) = (Vec::new(), 0);
+    let (mut outcomes, mut failed, mut like_known) = (Vec::new(), 0, 0);
     for (name, seed, outcome) in made {
         let outcome = outcome.map_err(|error| anyhow!(error))?;
-        if outcome.verdict != Verdict::Passed {
+        if let Some(fault) = known.like(&outcome) {
+            like_known += 1;
+            writeln!(out, "failed like {fault}: gossip-sim run {name} --seed {seed}")?;
+        } else if outcome.verdict != Verdict::Passed {
             failed += 1;
             if failed <= PRINTED_MAX {
                 writeln!(out, "{}", report::text(&outcome))?;
@@ -242,7 +263,12 @@ fn print_results(
     if flags.verbose && !idle.is_empty() {
         writeln!(out, "checks that were never made: {}", idle.join(" "))?;
     }
-    let mut worst = outcomes.iter().map(|outcome| outcome.verdict).max().unwrap_or(Verdict::Passed);
+    let new = outcomes.iter().filter(|outcome| known.like(outcome).is_none());
+    let mut worst = new.map(|outcome| outcome.verdict).max().unwrap_or(Verdict::Passed);
+    if like_known > KnownFaults::most_of(outcomes.len()) {
+        writeln!(out, "{like_known} runs have failed like known faults: so many show a new cause")?;
+        worst = Verdict::Violated;
+    }
     // A check that is never made in the whole catalogue is useless.
     if flags.names.is_empty() && flags.baseline.is_none() && !idle.is_empty() {
         writeln!(out, "checks that no scenario makes: {}", idle.join(" "))?;

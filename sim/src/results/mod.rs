@@ -2,6 +2,7 @@
 
 pub mod aggregate;
 pub mod compare;
+pub mod known_faults;
 pub mod metrics;
 pub mod outcome;
 pub(crate) mod percentile;

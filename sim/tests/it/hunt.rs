@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use gossip_sim::checks::EXCUSES;
+use gossip_sim::results::known_faults::KnownFaults;
 use gossip_sim::results::outcome::{Outcome, Verdict};
 use gossip_sim::scenario::catalogue;
 use gossip_sim::scenario::hunt::parts::{CallKind, Moment};
@@ -153,6 +154,35 @@ fn page_of_corner_cases_has_each_known_fault_and_no_other() {
         format!("| [{0}](tests/known/{0}.toml) | {what} |", path.file_stem().unwrap().display())
     };
     assert_eq!(rows.collect::<Vec<_>>(), plan_files("known").iter().map(row).collect::<Vec<_>>());
+}
+
+#[test]
+fn failed_run_is_like_a_known_fault_only_if_each_violation_has_its_rule_and_words() {
+    let passed = run_plan(&Plan::from_toml(include_str!("../found/killed-as-its-machine-freezes.toml")).unwrap());
+    let failed = |violations: &[(&str, &str)]| {
+        let mut outcome = Outcome { verdict: Verdict::Violated, ..passed.clone() };
+        for (rule, text) in violations {
+            let check = outcome.checks.iter_mut().find(|check| check.name == *rule).unwrap();
+            check.examples.push((*text).to_owned());
+        }
+        outcome
+    };
+    let mut known = KnownFaults::default();
+    known.add("forgets", &failed(&[("Told", "n0 lists 3 of 4 members")]));
+
+    let same = ("Told", "n12 lists 2 of 15 members");
+    assert_eq!(known.like(&failed(&[same])), Some("forgets"));
+    assert_eq!(known.like(&failed(&[same, ("Told", "n0 has lost an entry")])), None);
+    assert_eq!(known.like(&failed(&[("Calm", same.1)])), None);
+    assert_eq!(known.like(&failed(&[])), None);
+    assert_eq!(known.like(&passed), None);
+    assert_eq!([1, 100, 3_000].map(KnownFaults::most_of), [1, 1, 30]);
+}
+
+#[test]
+fn sweep_refuses_a_known_fault_that_is_no_plan() {
+    let (code, _, error) = sim(Path::new("."), &["sweep", "hunt", "--known", "Cargo.toml"]);
+    assert!(code == 2 && error.contains("Cargo.toml is no plan"), "{error}");
 }
 
 /// The plans in a folder of `sim/tests`, by name. Git keeps no empty folder.
