@@ -38,15 +38,27 @@ function history() {
   return ndjson([...endpoints.flatMap(ofEndpoint), ...ofNodes].map((entry, place) => ({ ...entry, seq: place + 1 })));
 }
 
-// Returns a function that sends changes to all streams.
+const failure = old => ({ type: "change", topic: "members", cause: "gossip", time: ago(0), old, new: { ...old, status: "down", since: ago(0) } });
+
+// The page takes the state of a service from the daemon.
+function verdict(downNodes) {
+  const served = new Set(endpoints.filter(({ node }) => !downNodes.has(node)).map(({ service }) => service.name));
+  const names = times(SERVICES, n => `service${n}`);
+  const rows = names.filter(name => !served.has(name)).map(name => ({ name, state: "down", for_s: 0, what: "0 of 10 endpoints are usable", remedy: "" }));
+  const registered = names.map(name => ({ name, state: served.has(name) ? "ready" : "down", failing: 0 }));
+  return JSON.stringify({ unknown: null, as_wanted: 0, exempt: 0, not_judged: 0, rows, gone: [], registered });
+}
+
+// Returns a function that lets members fail.
 async function serveDaemon(context, socket) {
   const streams = new Set();
+  const downNodes = new Set();
   const lists = { members, endpoints, networks: members.map(({ id }) => ({ network: "host", name: "host", node: id })) };
   const items = Object.entries(lists).flatMap(([topic, values]) => values.map(value => ({ type: "item", topic, value })));
   const answers = {
     "/v1/self": JSON.stringify(answerTo("/v1/self")),
     "/v1/status": JSON.stringify({ findings: [] }),
-    "/v1/status/services": JSON.stringify({ unknown: null, as_wanted: 0, exempt: 0, not_judged: 0, rows: [] }),
+    "/v1/status/services": verdict(downNodes),
     "/v1/members": JSON.stringify({ members }),
     "/v1/history": history(),
     "/v1/watch": ndjson([{ type: "hello", node: "n0" }, ...items, { type: "synced", revision: 1 }]),
@@ -64,14 +76,16 @@ async function serveDaemon(context, socket) {
     clearInterval(heartbeats);
     server.close().closeAllConnections();
   });
-  return send;
+  return failed => {
+    for (const { id } of failed) downNodes.add(id);
+    answers["/v1/status/services"] = verdict(downNodes);
+    send(failed.map(failure));
+  };
 }
-
-const failure = old => ({ type: "change", topic: "members", cause: "gossip", time: ago(0), old, new: { ...old, status: "down", since: ago(0) } });
 
 test("the page of a large cluster", async context => {
   const { folder, ui } = workplace(context);
-  const send = await serveDaemon(context, join(folder, "socket"));
+  const fail = await serveDaemon(context, join(folder, "socket"));
   const url = await ui(join(folder, "socket"));
   const browser = await launch();
   context.after(() => browser.close());
@@ -111,7 +125,7 @@ test("the page of a large cluster", async context => {
 
   await context.test("a node that fails comes first, and no other row is made anew", async () => {
     await page.evaluate(() => { globalThis.rows = new Set(document.querySelectorAll("tbody tr")); });
-    send([failure(members[500])]);
+    fail([members[500]]);
     await page.locator("tbody tr:first-child").getByText("node500").waitFor();
     assert.equal(await page.evaluate(() => [...document.querySelectorAll("tbody tr")].filter(row => !globalThis.rows.has(row)).length), 1);
   });
@@ -126,8 +140,9 @@ test("the page of a large cluster", async context => {
 
   await context.test("the loss of half the nodes is two troubles, so that the services do not hide their cause", async () => {
     await page.goto(`${url}#overview`);
-    send(members.slice(501).map(failure));
+    fail(members.slice(501));
     await page.locator("#nodes").getByText("500 down").waitFor();
+    await page.locator("#services").getByText("500 down").waitFor();
     const titles = await page.locator("#troubles h3").allInnerTexts();
     assert.deepEqual(titles.map(title => title.split(":")[0]), ["500 services are down", "500 nodes are down"]);
     context.diagnostic(`overview: drawn in ${Math.round(await page.evaluate(() => globalThis.drawn))} ms`);
