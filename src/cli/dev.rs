@@ -368,21 +368,25 @@ fn usage_hints(nodes: &[DevNode]) -> String {
     let profile = if cfg!(debug_assertions) { "" } else { " --release" };
     let ctl = beside
         .map_or_else(|| format!("cargo run --quiet{profile} --bin gossipctl --"), |ctl| ctl.display().to_string());
-    let mut lines = vec!["\nTry, in another terminal:\n".to_owned()];
+    let mut lines = vec!["Try, in another terminal:\n".to_owned()];
     if let Some(node) = nodes.first() {
         lines.push(format!("  export GOSSIPD_SOCKET={}", node.socket.display()));
         let on = format!("{ctl} --socket {}", node.socket.display());
         lines.push(format!("  {on} members"));
         lines.push(format!("  {on} endpoint add web --port 80"));
-        // The last node answers, which has learnt the endpoint by gossip.
+        // The name keeps an address when the second node is killed.
+        if let Some(second) = nodes.get(1) {
+            lines.push(format!("  {ctl} --socket {} endpoint add web --port 80", second.socket.display()));
+        }
+        // The last node answers, which has learnt the endpoints by gossip.
         lines.push(format!("  dig +short -p {} @127.0.0.{} web.service.gossip.internal", node.dns_port, nodes.len()));
         lines.push(format!("  curl --unix-socket {} http://gossipd/v1/members", node.socket.display()));
     }
-    if let Some(node) = nodes.last().filter(|_| nodes.len() > 1) {
-        lines.push(format!("  {ctl} --socket {} leave", node.socket.display()));
-    }
     if let Some((node, pid)) = nodes.get(1).and_then(|node| Some((node, node.child.id()?))) {
         lines.push(format!("  kill -9 {pid}    # and see {} go down in members", node.name));
+    }
+    if let Some(node) = nodes.last().filter(|_| nodes.len() > 1) {
+        lines.push(format!("  {ctl} --socket {} leave", node.socket.display()));
     }
     lines.join("\n")
 }

@@ -52,7 +52,8 @@ fn compare(shown: &str, printed: &str) -> Result<(), String> {
 /// A reader's second terminal, beside `gossipd dev`.
 struct Terminal {
     _dev: Dev,
-    export: String,
+    /// What `gossipd dev` has printed.
+    hints: String,
     dir: TempDir,
 }
 
@@ -60,15 +61,22 @@ impl Terminal {
     fn open() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let dev = Dev::start(dir.path(), &["--port", "0"]);
-        let output = dev.wait_for_output("Ctrl-C stops all nodes");
-        let export = output.lines().find(|line| line.contains("export GOSSIPD_SOCKET=")).unwrap().to_owned();
-        Self { _dev: dev, export, dir }
+        let hints = dev.wait_for_output("Ctrl-C stops all nodes");
+        Self { _dev: dev, hints, dir }
+    }
+
+    /// For a command with `…`, the command that `gossipd dev` has printed in full.
+    fn in_full<'a>(&'a self, line: &'a str) -> &'a str {
+        let without_comment = line.split(" #").next().unwrap().trim_end();
+        let Some((start, end)) = without_comment.split_once('…') else { return line };
+        self.hints.lines().find(|hint| hint.contains(start) && hint.ends_with(end)).unwrap()
     }
 
     fn shell(&self, line: &str) -> Command {
+        let export = self.in_full("export GOSSIPD_SOCKET=…");
         let mut shell = command("sh");
         shell.env("PROGRAMS", Path::new(GOSSIPCTL).parent().unwrap());
-        shell.args(["-ec", &format!("PATH=$PROGRAMS:$PATH\n{}\n{line}", self.export)]);
+        shell.args(["-ec", &format!("PATH=$PROGRAMS:$PATH\n{export}\n{}", self.in_full(line))]);
         shell
     }
 
@@ -76,14 +84,35 @@ impl Terminal {
     fn type_in(&self, examples: &[Example]) {
         assert!(!examples.is_empty());
         for Example { line, shown } in examples {
-            wait_for(line, || compare(shown, &Output::of(&mut self.shell(line)).ok()));
+            let print = || Output::of(&mut self.shell(line)).ok();
+            if shown.is_empty() {
+                print();
+            } else {
+                wait_for(line, || compare(shown, &print()));
+            }
         }
+    }
+
+    /// Types the examples up to the list of members, but for the look-ups, which need `dig`.
+    fn kill_and_drain(&self) {
+        let mut discovery = examples("kill -9");
+        discovery.retain(|example| !example.line.starts_with("dig "));
+        self.type_in(&discovery);
+        self.type_in(&examples("gossipctl members"));
     }
 }
 
 #[test]
-fn members_after_a_drain_and_a_pause_are_listed_as_in_the_readme() {
-    Terminal::open().type_in(&examples("gossipctl members"));
+#[ignore = "needs dig"]
+fn name_loses_the_address_of_a_killed_node_as_in_the_readme() {
+    if has_programs(&["dig"]) {
+        Terminal::open().type_in(&examples("kill -9"));
+    }
+}
+
+#[test]
+fn members_after_a_kill_and_a_drain_are_listed_as_in_the_readme() {
+    Terminal::open().kill_and_drain();
 }
 
 #[test]
@@ -93,7 +122,7 @@ fn subscriber_of_the_readme_prints_the_members_and_then_the_change() {
         return;
     }
     let terminal = Terminal::open();
-    terminal.type_in(&examples("gossipctl members"));
+    terminal.kill_and_drain();
 
     let Example { line, shown } = examples("/v1/watch").remove(0);
     let (members, change) = shown.trim_end().rsplit_once('\n').unwrap();
