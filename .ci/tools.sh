@@ -89,10 +89,10 @@ install_lab() {
 
 # Programs that work beside the daemon on users' machines.
 install_neighbours() {
-  step "tools: name servers, shells, cloud-init, firewalld and Consul"
+  step "tools: name servers, shells, cloud-init, firewalld, Consul, Traefik and a CA"
   # Only `cloud-init schema` is used. Without this file, cloud-init would configure this host at its next boot.
   [ -e /etc/cloud ] || install -D /dev/null /etc/cloud/cloud-init.disabled
-  from_debian bind9 unbound zsh fish man-db shellcheck cloud-init apt-utils gnupg gpgv python3-dbus python3-gi
+  from_debian bind9 unbound zsh fish man-db shellcheck cloud-init apt-utils gnupg gpgv python3-dbus python3-gi pebble openssl
   if ! [ -e /lib/systemd/systemd-resolved ]; then
     # The package would replace /etc/resolv.conf.
     unpacked "$work/resolved" systemd-resolved

@@ -167,7 +167,8 @@ def follow(machines: list[Machine], source: Path, packages: Path, released: Path
 
     version = serve_site(source, packages, work)
     on_each(machines, prepare)
-    tutorial = commands((source / "docs/tutorial.md").read_text())
+    # HTTPS needs a CA. The lab of services/tests/it/guides/https.rs has one.
+    tutorial = commands((source / "docs/tutorial.md").read_text().partition("\n## 5. ")[0])
     type_in(machines, tutorial)
     upgrade(machines, released, version)
     type_in(machines, [command for command in tutorial if command.line.startswith(("curl -s ", "gossipctl status")) or " get " in command.line])

@@ -2,6 +2,7 @@
 //!
 //! The test starts the daemons in place of systemd, and small images stand in for those of a registry. `.ci/machines --tutorial` has whole machines.
 
+mod https;
 mod story;
 
 use std::fs;
@@ -111,8 +112,14 @@ fn follow(page: &str, machines: &mut [Machine<'_>]) {
     }
 }
 
-#[test]
-fn tutorial_and_example_of_overlay_networks_print_what_their_pages_show() {
+/// The section of the tutorial with this number.
+fn tutorial_step(number: u32) -> String {
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md")).unwrap();
+    page.split("\n## ").find(|section| section.starts_with(&format!("{number}. "))).unwrap().to_owned()
+}
+
+/// Starts the three machines of the tutorial, and the site. `more`: further commands that have to work, or the test is skipped.
+fn on_empty_machines(more: &[&str], test: impl FnOnce(&Cluster, &mut [Machine<'_>])) {
     let tools = [
         "apt-ftparchive --version",
         "gpg --version",
@@ -121,18 +128,27 @@ fn tutorial_and_example_of_overlay_networks_print_what_their_pages_show() {
         "script --version",
         "/usr/bin/redis-server --version",
     ];
-    if let Some(reason) = unmet_requirement(&[&TOOLS[..], &tools].concat()) {
+    if let Some(reason) = unmet_requirement(&[&TOOLS[..], &tools, more].concat()) {
         return skip(&reason);
     }
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::apart(dir.path(), present_programs());
     cluster.hosts.iter().for_each(|host| _ = run(host, &[OWN_SYSTEM, EMPTY_MACHINE].concat()).unwrap());
     let _site = serve_site(&cluster, dir.path());
-    let (_, mut machines) = Machine::start_all(&mut cluster);
+    let (cluster, mut machines) = Machine::start_all(&mut cluster);
     let images = [("nginx", WEB_SERVER), ("redis", "WORKDIR /data"), ("busybox", "WORKDIR /")];
     import(&machines, &["/usr/bin/redis-server", "/usr/bin/redis-cli"], &images);
-    follow(include_str!("../../../../docs/tutorial.md"), &mut machines);
-    follow(include_str!("../../../../docs/networks.md").split("\n## ").next().unwrap(), &mut machines);
+    test(cluster, &mut machines);
+}
+
+#[test]
+fn tutorial_and_example_of_overlay_networks_print_what_their_pages_show() {
+    on_empty_machines(&[], |_, machines| {
+        for number in 1..=4 {
+            follow(&tutorial_step(number), machines);
+        }
+        follow(include_str!("../../../../docs/networks.md").split("\n## ").next().unwrap(), machines);
+    });
 }
 
 #[test]
