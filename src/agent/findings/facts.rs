@@ -266,7 +266,6 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         let fits = |status| (status != ManagerStatus::Unreachable) == is_up;
         others.filter(|member| manager_status(member).is_some_and(fits)).map(name).collect()
     };
-    let own = members.iter().find(|member| member.swim.identity.id == me);
     let others_listed: Vec<_> = others().collect();
     let (seeds, is_lone_founder) = (daemon.seed_state(), daemon.is_lone_founder());
     let refusals =
@@ -282,7 +281,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         now_ms: unix_ms(now),
         cluster: stored.cluster_id,
         role: stored.role,
-        availability: own.and_then(Member::availability).unwrap_or(Availability::Active),
+        availability: availability_of(&members, me),
         advertise,
         address_problems: membership.address_problems(),
         ignored_addresses: ignored_addresses(&stored.options.known(), &daemon.settings),
@@ -323,6 +322,11 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         managers_down: managers(false),
         ca_change: ca_change.map(|change| CaRotation::of(&change, &members)),
     })
+}
+
+fn availability_of(members: &[Member], id: NodeId) -> Availability {
+    let member = members.iter().find(|member| member.swim.identity.id == id);
+    member.and_then(Member::availability).unwrap_or(Availability::Active)
 }
 
 fn program_reports(daemon: &Daemon) -> Vec<Reported> {

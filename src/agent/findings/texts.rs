@@ -105,24 +105,7 @@ impl MemberFacts {
             Code::Isolated | Code::UdpBlocked | Code::Slow | Code::ClockSkew => self.check_health(code),
             Code::CertExpired | Code::CertExpiring => self.check_certificate(code),
             Code::NoManager | Code::ManagersDown => self.check_managers(code),
-            Code::NotSynced if self.is_forming => report(
-                "this node is in a new group, and most of its seeds (join.remotes) have not answered: if a cluster already runs there, its nodes and services are missing here",
-                "wait: this ends when the seeds answer, or 60 s after this node has joined",
-            ),
-            Code::NotSynced if !self.is_complete && self.has_synced => report(
-                "several nodes have just started, and this node has not heard from all members yet: nodes and endpoints may be missing",
-                "wait: this ends when they answer, or 10 s after the first sync; with a longer restart_grace, after that time, up to 60 s",
-            ),
-            Code::NotSynced if !self.is_complete => report(
-                "no sync with another member has succeeded since gossipd started: the list of nodes may be incomplete",
-                match (self.cause_of_refusal(), self.contact) {
-                    (Some(cause), _) => format!("do what '{cause}' says: that ends this, too"),
-                    (None, Some(contact)) => {
-                        format!("run 'gossipctl doctor {contact}' to test the connection to a member; {MOVED}")
-                    }
-                    (None, None) => LOST_CONTACTS.to_owned(),
-                },
-            ),
+            Code::NotSynced => self.check_sync(),
             Code::ChecksFailing if !self.failing_checks.is_empty() => report(
                 format!(
                     "services of this node take no traffic, because their health check fails: {}",
@@ -174,6 +157,30 @@ impl MemberFacts {
             Code::NeighbourTable => self.neighbours?.report(),
             Code::VersionSkew => self.check_versions(),
             _ => programs::report(&self.program_reports, code).or_else(|| self.check_keys(code)),
+        }
+    }
+
+    fn check_sync(&self) -> Option<(String, String)> {
+        match (self.is_forming, self.is_complete, self.has_synced) {
+            (true, _, _) => report(
+                "this node is in a new group, and most of its seeds (join.remotes) have not answered: if a cluster already runs there, its nodes and services are missing here",
+                "wait: this ends when the seeds answer, or 60 s after this node has joined",
+            ),
+            (false, false, true) => report(
+                "several nodes have just started, and this node has not heard from all members yet: nodes and endpoints may be missing",
+                "wait: this ends when they answer, or 10 s after the first sync; with a longer restart_grace, after that time, up to 60 s",
+            ),
+            (false, false, false) => report(
+                "no sync with another member has succeeded since gossipd started: the list of nodes may be incomplete",
+                match (self.cause_of_refusal(), self.contact) {
+                    (Some(cause), _) => format!("do what '{cause}' says: that ends this, too"),
+                    (None, Some(contact)) => {
+                        format!("run 'gossipctl doctor {contact}' to test the connection to a member; {MOVED}")
+                    }
+                    (None, None) => LOST_CONTACTS.to_owned(),
+                },
+            ),
+            (false, true, _) => None,
         }
     }
 
