@@ -75,7 +75,7 @@ fn names_of_nodes_and_usable_endpoints_resolve() {
     expect(server, &["web.service.gossip.internal"], &[]);
 }
 
-/// A droplet with its provider's DNS servers for systemd-resolved, and the package's configuration. The system bus does not run yet.
+/// A droplet with its provider's DNS servers for systemd-resolved, DNS over TLS, and the package's configuration. The system bus does not run yet.
 fn droplet_with_dns_servers() -> Sandbox {
     let root = env!("CARGO_MANIFEST_DIR");
     let sandbox = Sandbox::new(&["/etc"], DROPLET);
@@ -84,7 +84,7 @@ fn droplet_with_dns_servers() -> Sandbox {
         .sh(&format!(
             "mkdir -p /run/systemd/resolved.conf.d /run/gossipd /run/dbus /etc/gossipd
              cp {root}/deploy/gossipd.toml /etc/gossipd/
-             printf '[Resolve]\\nDNS=203.0.113.1 203.0.113.2\\n' >/run/systemd/resolved.conf.d/provider.conf
+             printf '[Resolve]\\nDNS=203.0.113.1 203.0.113.2\\nDNSOverTLS=yes\\n' >/run/systemd/resolved.conf.d/provider.conf
              rm -f /etc/resolv.conf; echo nameserver 127.0.0.53 >/etc/resolv.conf
              echo 'hosts: files dns' >/etc/nsswitch.conf
              grep -q systemd-resolve: /etc/passwd || echo systemd-resolve:x:995:65534::/:/bin/false >>/etc/passwd
