@@ -14,6 +14,7 @@ use crate::host::archive::entry::Entry;
 use crate::host::http::{Framing, Head};
 use crate::host::listeners::Listening;
 use crate::host::resolv_conf::{NameServer, ResolvConf};
+use crate::mesh::device::Device;
 use crate::mesh::flow;
 use crate::model::document::Spec as _;
 use crate::model::service::ServiceSpec;
@@ -46,6 +47,7 @@ pub fn parse_any(data: &[u8]) {
         assert!(at_once(head.read_body(&mut rest, 100)).is_some_and(|body| body.unwrap_or_default().len() <= 100));
     }
     assert!(flow::parse_part(data).unwrap_or_default().0.len() <= data.len());
+    Device::parse(data);
     let Ok(text) = std::str::from_utf8(data) else { return };
     let spec = serde_json::from_str(text).unwrap_or_default();
     let (present, findings) = stored::service(&spec);

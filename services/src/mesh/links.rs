@@ -14,6 +14,7 @@ use gossipd::record::network::Cidr;
 use serde_json::Value;
 
 use super::config::{BRIDGE, CLIENTS, NetworkConfig, Remote, SECURE, TUNNEL};
+use super::device::Device;
 use super::underlay::Underlay;
 use super::vxlan::Vxlan;
 use super::wireguard;
@@ -187,11 +188,10 @@ const fn tunnel_mtu(underlay: Underlay, is_encrypted: bool) -> u64 {
 /// # Errors
 /// `ip` fails.
 pub(crate) fn ensure_bridge(subnet: Subnet, fixed: &str) -> Result<String> {
-    let show = format!("ip -j link show dev {BRIDGE}");
-    if rows(&show).is_err() {
+    if Device::read(BRIDGE)?.is_none() {
         run_line(&format!("ip link add {BRIDGE} type bridge"))?;
     }
-    let hardware = rows(&show)?.first().and_then(|link| field(link, "address")).unwrap_or_default().to_owned();
+    let hardware = Device::read(BRIDGE)?.with_context(|| format!("{BRIDGE} was deleted"))?.hardware;
     set_address(BRIDGE, &format!("{}/24", subnet.gateway()))?;
     // Unless it was set, a bridge takes the lowest one of its interfaces, and changes it as they come and go. To set it again
     // would flush the neighbours.
@@ -201,37 +201,34 @@ pub(crate) fn ensure_bridge(subnet: Subnet, fixed: &str) -> Result<String> {
     Ok(hardware)
 }
 
-/// Creates or updates the devices that lead to other nodes. Returns the largest packet that all of them take.
+/// Creates or updates the devices that lead to other nodes. A device that fails does not hold back the other.
 ///
-/// # Errors
-/// `ip` fails, or a device of another program has the name.
-pub(crate) fn ensure_tunnels(config: &NetworkConfig, vxlan_id: u32, subnet: Subnet, underlay: Underlay) -> Result<u64> {
-    let (id, is_encrypted) = (vxlan_id, config.is_encrypted);
-    let mtu = tunnel_mtu(underlay, is_encrypted).min(config.mtu_max.unwrap_or(u64::MAX));
-    if is_encrypted {
-        wireguard::ensure(TUNNEL)?;
+/// Returns the largest packet that all of them take, and the first error: `ip` fails, or a device of another program has the name.
+pub(crate) fn ensure_tunnels(config: &NetworkConfig, id: u32, subnet: Subnet, underlay: Underlay) -> (u64, Result<()>) {
+    let mtu = tunnel_mtu(underlay, config.is_encrypted).min(config.mtu_max.unwrap_or(u64::MAX));
+    let outer = if config.is_encrypted {
+        wireguard::ensure(TUNNEL).map(drop)
     } else {
-        if wireguard::public_key(TUNNEL).is_ok() {
-            run_line(&format!("ip link del {TUNNEL}"))?;
-        }
-        Vxlan { name: TUNNEL, id, port: config.data_path_port, local: underlay.source }.ensure(subnet)?;
-    }
-    set_up(TUNNEL, subnet, mtu)?;
-    let mut inner_mtu = mtu;
-    if is_encrypted {
-        inner_mtu = mtu.saturating_sub(VXLAN_OVERHEAD);
-        Vxlan { name: CLIENTS, id, port: config.clients_port(), local: subnet.tunnel().into() }.ensure(subnet)?;
-        set_up(CLIENTS, subnet, inner_mtu)?;
+        let vxlan = Vxlan { name: TUNNEL, id, port: config.data_path_port, local: underlay.source };
+        wireguard::remove(TUNNEL).and_then(|()| vxlan.ensure(subnet))
+    };
+    let mut done = outer.and_then(|()| set_up(TUNNEL, subnet, mtu));
+
+    let (link, overhead, inner) = if config.is_encrypted {
+        let vxlan = Vxlan { name: CLIENTS, id, port: config.clients_port(), local: subnet.tunnel().into() };
+        (CLIENTS, VXLAN_OVERHEAD, vxlan.ensure(subnet))
     } else if config.has_secure_link {
-        inner_mtu = mtu.saturating_sub(wireguard::overhead(true));
-        wireguard::ensure(SECURE)?;
-        set_up(SECURE, subnet, inner_mtu)?;
-    }
-    if let [first, second] = config.tunnels() {
+        (SECURE, wireguard::overhead(true), wireguard::ensure(SECURE).map(drop))
+    } else {
+        return (mtu, done);
+    };
+    let inner_mtu = mtu.saturating_sub(overhead);
+    done = done.and(inner.and_then(|()| set_up(link, subnet, inner_mtu)));
+    for link in [TUNNEL, link] {
         // Packets may come through the one, and the route to their source lead to the other.
-        [first, second].into_iter().try_for_each(|link| set_option(link, "rp_filter", "2"))?;
+        done = done.and(set_option(link, "rp_filter", "2"));
     }
-    Ok(inner_mtu)
+    (inner_mtu, done)
 }
 
 /// Sets up a device through which packets of other nodes come.

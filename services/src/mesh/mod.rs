@@ -12,7 +12,7 @@
 //! | [`surroundings`], [`silent_nodes`] | what gossipd does not tell: this machine, and machines without a daemon |
 //! | [`kernel`] | compares the configuration with the kernel, through the modules below |
 //! | [`upkeep`] | all of that beside the tables, on other threads |
-//! | [`links`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
+//! | [`links`], [`device`], [`vxlan`], [`wireguard`], [`underlay`] | bridge, tunnel devices, routes |
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`containers`], [`addresses`] | the containers of all nodes, by network |
 //! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
@@ -59,6 +59,7 @@ mod computed;
 mod config;
 mod confirmations;
 mod containers;
+pub(crate) mod device;
 mod firewall;
 pub(crate) mod flow;
 mod flows;

@@ -33,7 +33,7 @@ const TYPE_MASK: u16 = 0x3fff;
 /// The header of a netlink message, and that of netfilter.
 pub(super) const HEADERS_BYTES: usize = 20;
 /// `NLM_F_REQUEST`
-const REQUEST: u16 = 1;
+pub(super) const REQUEST: u16 = 1;
 
 /// The number of the present rules; each transaction adds one. None: the kernel has no nftables, or does not tell.
 pub(super) fn generation() -> Option<u32> {
@@ -63,9 +63,16 @@ pub(super) fn lacks(table: &str, set: &str, address: Ipv4Addr) -> bool {
     let key = value(1, &address.octets());
     let elements = nested(3, &[nested(1, &[key])]);
     let Ok(answer) = ask(GET_ELEMENT, INET, &[text(1, table), text(2, set), elements].concat()) else { return false };
+    is_error(&answer, Errno::NOENT)
+}
 
-    let no_entry = -Errno::NOENT.raw_os_error();
-    answer.get(4..6) == Some(&ERROR.to_ne_bytes()) && answer.get(16..20) == Some(&no_entry.to_ne_bytes())
+pub(super) fn is_of_kind(message: &[u8], kind: u16) -> bool {
+    message.get(4..6) == Some(&kind.to_ne_bytes())
+}
+
+/// Whether an answer is this error.
+pub(super) fn is_error(answer: &[u8], error: Errno) -> bool {
+    is_of_kind(answer, ERROR) && answer.get(16..20) == Some(&(-error.raw_os_error()).to_ne_bytes())
 }
 
 /// Sends these messages as one transaction. Returns whether the kernel has applied it. A transaction above some 200 KB is too large for the socket.

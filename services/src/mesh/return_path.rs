@@ -72,30 +72,18 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     table
 }
 
-/// A routing rule of the agent.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Rule {
-    /// As `ip rule` takes it.
-    text: String,
-    /// The rule has `protocol kernel`. systemd-networkd deletes all other rules of other programs when it configures a link.
-    is_lasting: bool,
-}
-
-impl Rule {
-    /// The rule in a row of `ip -j -d rule`. None: it belongs to another program, whatever its priority is.
-    fn of(row: &Value) -> Option<Self> {
-        let priority = u32::try_from(row.get("priority")?.as_u64()?).ok()?;
-        let has_mask = |mask: u32| field(row, "fwmask") == Some(&format!("{mask:#x}"));
-        let skips = row.get("goto").and_then(Value::as_u64) == Some(END.into());
-        let text = match priority {
-            UNMARKED if skips && has_mask(BACK) => unmarked(),
-            OWN if skips => own(&format!("{}/{}", field(row, "dst")?, row.get("dstlen")?.as_u64()?)),
-            MARKED if has_mask(BACK | NUMBER) => marked(field(row, "fwmark")?, field(row, "table")?),
-            END if row.get("nop").is_some() => end(),
-            _ => return None,
-        };
-        Some(Self { text, is_lasting: field(row, "protocol") == Some("kernel") })
-    }
+/// The rule in a row of `ip -j rule`, as `ip rule` takes it. None: it belongs to another program, whatever its priority is.
+fn rule(row: &Value) -> Option<String> {
+    let priority = u32::try_from(row.get("priority")?.as_u64()?).ok()?;
+    let has_mask = |mask: u32| field(row, "fwmask") == Some(&format!("{mask:#x}"));
+    let skips = row.get("goto").and_then(Value::as_u64) == Some(END.into());
+    Some(match priority {
+        UNMARKED if skips && has_mask(BACK) => unmarked(),
+        OWN if skips => own(&format!("{}/{}", field(row, "dst")?, row.get("dstlen")?.as_u64()?)),
+        MARKED if has_mask(BACK | NUMBER) => marked(field(row, "fwmark")?, field(row, "table")?),
+        END if row.get("nop").is_some() => end(),
+        _ => return None,
+    })
 }
 
 fn unmarked() -> String {
@@ -117,7 +105,7 @@ fn end() -> String {
 /// Rules and routes for marked packets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ReturnPaths {
-    rules: BTreeSet<Rule>,
+    rules: BTreeSet<String>,
     /// The next hop of each table.
     routes: BTreeMap<String, String>,
 }
@@ -128,12 +116,12 @@ impl ReturnPaths {
         let of_nodes = config.remotes.keys().map(|subnet| marked(&mark(*subnet), &routing_table(*subnet)));
         let rules = [unmarked(), own(&subnet.to_string()), end()].into_iter().chain(of_nodes);
         let routes = config.remotes.keys().map(|subnet| (routing_table(*subnet), subnet.tunnel().to_string()));
-        Self { rules: rules.map(|text| Rule { text, is_lasting: true }).collect(), routes: routes.collect() }
+        Self { rules: rules.collect(), routes: routes.collect() }
     }
 
     /// The rules that the kernel has, without routes.
     fn read_rules() -> Result<Self> {
-        Ok(Self { rules: rows("ip -j -d -4 rule show")?.iter().filter_map(Rule::of).collect(), ..Self::default() })
+        Ok(Self { rules: rows("ip -j -4 rule show")?.iter().filter_map(rule).collect(), ..Self::default() })
     }
 
     /// What the kernel has.
@@ -150,9 +138,9 @@ impl ReturnPaths {
     /// The lines for `ip -batch` that lead to what the configuration needs.
     pub(super) fn change(&self, config: &NetworkConfig) -> Vec<String> {
         let want = Self::wanted(config);
-        let new = want.rules.difference(&self.rules).map(|rule| format!("rule add {} protocol kernel", rule.text));
-        // Of two rules that differ in their protocol only, the kernel deletes the older rule. So no packet lacks its rule.
-        let gone = self.rules.difference(&want.rules).map(|rule| format!("rule del {}", rule.text));
+        // systemd-networkd deletes the rules with another protocol when it configures a link.
+        let new = want.rules.difference(&self.rules).map(|rule| format!("rule add {rule} protocol kernel"));
+        let gone = self.rules.difference(&want.rules).map(|rule| format!("rule del {rule}"));
         let on = format!("dev {} proto {ROUTE_PROTOCOL} table", config.clients_link());
         let routes =
             lines(&self.routes, &want.routes, &|table, _| format!("route del default {on} {table}"), &|table, via| {
@@ -187,19 +175,13 @@ mod tests {
         let config =
             NetworkConfig { own: Some(Place { subnet, address: [10, 130, 0, 1].into() }), ..NetworkConfig::default() };
         let listed = [
-            json!({ "priority": 4200, "fwmark": "0", "fwmask": "0x20000000", "goto": 4999, "unresolved": null, "protocol": "kernel" }),
-            // Of gossipd 0.3.0.
-            json!({ "priority": 4201, "dst": "10.210.1.0", "dstlen": 24, "goto": 4999, "unresolved": null, "protocol": "unspec" }),
-            json!({ "priority": 4210, "fwmark": "0x1", "table": "7", "protocol": "unspec" }),
+            json!({ "priority": 4200, "fwmark": "0", "fwmask": "0x20000000", "goto": 4999, "unresolved": null }),
+            json!({ "priority": 4201, "dst": "10.210.1.0", "dstlen": 24, "goto": 4999, "unresolved": null }),
+            json!({ "priority": 4210, "fwmark": "0x1", "table": "7" }),
             json!({ "priority": 4999, "table": "main", "protocol": "static" }),
         ];
-        let present = ReturnPaths { rules: listed.iter().filter_map(Rule::of).collect(), ..ReturnPaths::default() };
-        let expected = [
-            "rule add pref 4201 to 10.210.1.0/24 goto 4999 protocol kernel",
-            "rule add pref 4999 nop protocol kernel",
-            "rule del pref 4201 to 10.210.1.0/24 goto 4999",
-        ];
-        assert_eq!(present.change(&config), expected);
+        let present = ReturnPaths { rules: listed.iter().filter_map(rule).collect(), ..ReturnPaths::default() };
+        assert_eq!(present.change(&config), ["rule add pref 4999 nop protocol kernel"]);
     }
 
     #[test]

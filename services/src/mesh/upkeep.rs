@@ -256,9 +256,11 @@ impl Links {
     /// Sets up links and routes. A step that fails holds back no other step.
     fn apply(&mut self, config: &NetworkConfig, own: Place, daemon: Option<Daemon>) -> Result<()> {
         let mut done = links::ensure_bridge(own.subnet, &self.hardware).map(|hardware| self.hardware = hardware);
-        let underlay = Underlay::find(own.address, daemon);
-        let tunnels = underlay.and_then(|found| links::ensure_tunnels(config, self.vxlan_id, own.subnet, found));
-        done = done.and(tunnels.map(|mtu| self.local.set_tunnel_mtu(mtu)));
+        done = done.and(Underlay::find(own.address, daemon).and_then(|underlay| {
+            let (mtu, tunnels) = links::ensure_tunnels(config, self.vxlan_id, own.subnet, underlay);
+            self.local.set_tunnel_mtu(mtu);
+            tunnels
+        }));
         if let Some(link) = wireguard_link(config) {
             done = done.and(wireguard::set_peers(config, link));
         }

@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, Result};
 
 use super::config::{NetworkConfig, SECURE};
+use super::device::{Device, Kind};
 use super::veths;
 use crate::host::tools::{run, run_line};
 
@@ -84,6 +85,19 @@ pub(crate) fn ensure(link: &str) -> Result<String> {
     let key = run_line("wg genkey")?;
     run("wg", &["set", link, "private-key", "/dev/stdin"], &key)?;
     public_key(link)
+}
+
+/// Deletes a device, if it is one of this module.
+///
+/// # Errors
+/// `ip` fails.
+pub(super) fn remove(link: &str) -> Result<()> {
+    if exists(link)? { run_line(&format!("ip link del {link}")).map(drop) } else { Ok(()) }
+}
+
+/// Whether a device of this module has the name. `wg` fails in the same way without a device, and for a defect of its own.
+pub(super) fn exists(link: &str) -> Result<bool> {
+    Ok(Device::read(link)?.is_some_and(|device| device.kind == Kind::WireGuard))
 }
 
 fn create(link: &str) -> Result<()> {

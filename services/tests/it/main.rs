@@ -17,6 +17,7 @@
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
 //! | `host` | names and the engine beside what a machine has: a name server, a firewall, settings of the engine, systemd |
 //! | `host_ports` | services that want the same port of a node, through an upgrade |
+//! | `tools` | the mesh beside tools that crash, or whose output is invalid or cut off |
 //! | `three_hosts` | three hosts with Docker Engines, and the state of services |
 //! | `jobs` | services whose tasks end, while nodes vanish |
 //! | `attached` | containers that users start in overlay networks |
@@ -79,6 +80,7 @@ mod silence;
 mod stacks;
 mod tasks;
 mod three_hosts;
+mod tools;
 mod unprotected;
 mod upgrade;
 mod virtual_addresses;
