@@ -290,7 +290,8 @@ impl Engine for Docker {
     }
 
     fn listening_ports(&self) -> Pending<'_, BTreeSet<PublishedPort>> {
-        Box::pin(async { spawn_blocking(listeners::read).await.ok().flatten().unwrap_or_default().ports })
+        // Without a list, the task starts. The mesh warns.
+        Box::pin(async { spawn_blocking(listeners::read).await.ok().and_then(Result::ok).unwrap_or_default().ports })
     }
 
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool> {

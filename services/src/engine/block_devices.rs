@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -75,20 +76,37 @@ pub(crate) fn parse(exported: &str, identity: impl Fn(&str) -> String) -> BTreeM
     found
 }
 
+/// Whether the output of `blkid -o export` has only whole lines with a key and a value.
+fn is_whole(exported: &str) -> bool {
+    (exported.is_empty() || exported.ends_with('\n'))
+        && exported.lines().all(|line| line.is_empty() || line.contains('='))
+}
+
+/// What `blkid -o export` prints. A part of a UUID would look like another disk.
+pub(super) fn blkid<'a>(arguments: impl IntoIterator<Item = &'a str>) -> io::Result<String> {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    let done = Command::new("blkid").args(["-o", "export"]).args(arguments).output()?;
+    let exported = String::from_utf8_lossy(&done.stdout);
+    if matches!(done.status.code(), Some(0 | NOTHING_FOUND)) && is_whole(&exported) {
+        return Ok(exported.into_owned());
+    }
+    if !HAS_WARNED.swap(true, Ordering::Relaxed) {
+        tracing::warn!("blkid has failed, or its output is invalid ({}): volumes keep their known disks", done.status);
+    }
+    Err(io::Error::other("blkid has failed"))
+}
+
 fn probe() -> io::Result<BTreeMap<String, FileSystem>> {
     let devices = devices(Path::new("/sys/class/block"))?;
     // Not from its cache, which has the disks that had these names before.
-    let done = Command::new("blkid").args(["-c", "/dev/null", "-o", "export"]).args(devices.keys()).output()?;
-    if !matches!(done.status.code(), Some(0 | NOTHING_FOUND)) {
-        return Err(io::Error::other("blkid has failed"));
-    }
+    let exported = blkid(["-c", "/dev/null"].into_iter().chain(devices.keys().map(String::as_str)))?;
 
     // It names a device of the device mapper by a link.
     let identity = |path: &str| {
         let known = fs::canonicalize(path).ok().and_then(|path| devices.get(path.to_str()?).cloned());
         known.unwrap_or_else(|| path.to_owned())
     };
-    Ok(parse(&String::from_utf8_lossy(&done.stdout), identity))
+    Ok(parse(&exported, identity))
 }
 
 /// Reads all disks. A disk that hangs, and may have nothing to do with any volume, holds up only the first call.
@@ -180,5 +198,12 @@ mod tests {
         let uuid = "df19f5bb-246c-4223-8c9f-208c7d5fc0d7";
         let found = parse(&format!("DEVNAME=/dev/sda\nUUID={uuid}\nTYPE=ext4\n"), str::to_owned);
         assert_eq!(found["37d58653f4823359"].uuid, uuid);
+    }
+
+    #[test]
+    fn output_that_ends_within_a_line_or_has_other_text_is_not_whole() {
+        let exported = "DEVNAME=/dev/sda\nUUID=5a-7b\n\nDEVNAME=/dev/sdb\nUUID=6c-8d\n";
+        assert!(is_whole(exported) && is_whole(""));
+        assert!(!is_whole(exported.trim_end_matches("8d\n")) && !is_whole("fan-map\n"));
     }
 }

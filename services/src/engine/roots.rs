@@ -11,7 +11,6 @@ use rustix::fs::{getxattr, removexattr, statvfs};
 
 use super::block_devices;
 use super::mounts::{Mount, Mounts};
-use crate::host::tools;
 use crate::model::volumes::root::{Attached, Disk, Root};
 use crate::model::volumes::root_stamp::ATTRIBUTE;
 
@@ -58,8 +57,8 @@ fn id(mount: &Mount) -> Option<String> {
     let names = [format!("/dev/block/{}", mount.device), mount.source.clone()];
     let device = names.iter().find(|name| name.starts_with("/dev/") && Path::new(name).exists())?;
     // Not from its cache, which has the disk that had this name before.
-    let uuid = tools::run("blkid", &["-p", "-s", "UUID", "-o", "value", device], "").ok()?;
-    Some(uuid.trim().to_owned()).filter(|uuid| !uuid.is_empty())
+    let exported = block_devices::blkid(["-p", "-s", "UUID", device]).ok()?;
+    exported.lines().find_map(|line| line.strip_prefix("UUID=")).map(str::to_owned)
 }
 
 /// One look at some folders.

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::process::Command;
 
+use anyhow::Result;
 use gossipd::record::network::Protocol;
 
+use super::tools;
 use crate::model::net::PublishedPort;
 
 /// The sockets of processes that take IPv4.
@@ -18,10 +19,13 @@ pub(crate) struct Listening {
     pub(crate) addresses: BTreeSet<(Ipv4Addr, PublishedPort)>,
 }
 
-/// The present sockets. None: `ss` fails. The tables in `/proc` do not tell whether a socket for IPv6 takes IPv4, too.
-pub(crate) fn read() -> Option<Listening> {
-    let listed = Command::new("ss").arg("-Hlntu").output().ok().filter(|output| output.status.success())?;
-    Some(Listening::parse(&String::from_utf8_lossy(&listed.stdout)))
+/// The present sockets. The tables in `/proc` do not tell whether a socket for IPv6 takes IPv4, too.
+///
+/// # Errors
+/// `ss` fails, or its output is invalid.
+pub(crate) fn read() -> Result<Listening> {
+    let has_addresses = |listed: &str| listed.lines().all(|line| line.split_whitespace().nth(4).is_some());
+    Ok(Listening::parse(&tools::read("ss -Hlntu", has_addresses)?))
 }
 
 /// The address and the port of a line of `ss`.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`local`], [`addresses`], [`holds`] | what only this agent knows, and several of its parts need |
 //! | [`tools`], [`netns`] | the network tools of the system; work in another network namespace |
-//! | [`listeners`], [`resolv_conf`] | the ports of other processes; the name servers |
+//! | [`listeners`], [`resolv_conf`], [`routes`] | the ports of other processes; the name servers; the routes |
 //! | [`names_link`] | the namespace of the name server of containers |
 //! | [`clock`], [`files`] | the time and new ids; files that are whole or absent |
 //! | [`http`] | heads and bodies of HTTP/1 |
@@ -25,6 +25,7 @@ pub(crate) mod metrics;
 pub(crate) mod names_link;
 pub(crate) mod netns;
 pub(crate) mod resolv_conf;
+pub(crate) mod routes;
 pub(crate) mod socket_keeper;
 pub(crate) mod tools;
 

@@ -12,14 +12,13 @@
 //! Then the kernel refuses queries at once, and Docker asks the next server of the container. The rule is
 //! in the table that the agent of gossipd 0.3.0 replaces, as that agent listens on the bridge itself.
 
-use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::socket_keeper;
 use super::tools::{batch, run, run_line};
+use super::{routes, socket_keeper};
 
 /// The address of the name server in forwarded packets, from the block that RFC 6890 keeps for protocols. No container sees it.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 53);
@@ -47,8 +46,7 @@ pub(crate) fn exists() -> bool {
 }
 
 fn has_route(address: Ipv4Addr) -> bool {
-    let route = format!("\n{LINK}\t{:08X}\t", u32::from_ne_bytes(address.octets()));
-    fs::read_to_string("/proc/net/route").is_ok_and(|routes| routes.contains(&route))
+    routes::destinations(LINK).contains(&address)
 }
 
 /// Creates the namespace and its link, in the place of what is left of them.

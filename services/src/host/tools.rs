@@ -1,9 +1,11 @@
 //! Runs the system's network tools.
+//!
+//! Output that cannot be read is an error, and never an empty list: the caller keeps its last state, and warns.
 
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
 /// The last error of a loop, which is printed once, not with each attempt.
@@ -19,6 +21,13 @@ impl LastError {
         }
         self.0 = error;
         done.is_err()
+    }
+
+    /// The same for an attempt to read something. None: it has failed.
+    pub(crate) fn take<T>(&mut self, read: Result<T>) -> Option<T> {
+        let mut found = None;
+        self.record(&read.map(|value| found = Some(value)));
+        found
     }
 }
 
@@ -38,8 +47,12 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: &str) -> Result<Stri
         scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(input.as_bytes())));
         child.wait_with_output().with_context(shown)
     })?;
-    ensure!(done.status.success(), "{}: {}", shown(), String::from_utf8_lossy(&done.stderr).trim());
-    Ok(String::from_utf8(done.stdout)?)
+    if !done.status.success() {
+        let said = String::from_utf8_lossy(&done.stderr);
+        bail!("{}: {}", shown(), if said.trim().is_empty() { done.status.to_string() } else { said.trim().to_owned() });
+    }
+    // The comment of a rule, or the name of a device, may have any bytes.
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
 /// The same, with the arguments in one string.
@@ -50,6 +63,28 @@ pub(crate) fn run_line(line: &str) -> Result<String> {
     let mut words = line.split(' ');
     let program = words.next().unwrap_or_default();
     run(program, &words.collect::<Vec<_>>(), "")
+}
+
+/// What a command prints, if that ends with a whole line, and `is_valid`.
+///
+/// # Errors
+/// As [`run`], or the output is cut off or invalid.
+pub(crate) fn read(line: &str, is_valid: impl FnOnce(&str) -> bool) -> Result<String> {
+    let text = run_line(line)?;
+    ensure!((text.is_empty() || text.ends_with('\n')) && is_valid(&text), "{line}: invalid output");
+    Ok(text)
+}
+
+/// The result of a program that a machine may lack. None: it is not installed.
+///
+/// # Errors
+/// Any other error.
+pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    let is_absent = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+    match result {
+        Err(error) if error.downcast_ref().is_some_and(is_absent) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Logs and runs many commands of `ip` or `bridge`. Continues after an error, so that one refused entry does not block the
@@ -78,4 +113,21 @@ pub(crate) fn rows(line: &str) -> Result<Vec<Value>> {
 /// A text field of a JSON row.
 pub(crate) fn field<'a>(row: &'a Value, key: &str) -> Option<&'a str> {
     row.get(key)?.as_str()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+
+    #[test]
+    fn only_an_absent_program_means_none() {
+        let read = |line| optional(read(line, |text| !text.contains("fan-map"))).map_err(|error| error.to_string());
+        assert_eq!((read("gossipd-absent-tool"), read("echo a")), (Ok(None), Ok(Some("a\n".to_owned()))));
+        assert_eq!(read("false").unwrap_err(), "false : exit status: 1");
+        for line in ["printf a", "echo fan-map"] {
+            assert_eq!(read(line).unwrap_err(), format!("{line}: invalid output"));
+        }
+    }
 }

@@ -14,8 +14,7 @@ use super::config::{BRIDGE, NetworkConfig, TABLE, TUNNEL};
 use super::firewall::MARK;
 use super::forward_rules::ForwardRules;
 use crate::host::names_link;
-use crate::host::tools::run;
-use crate::host::tools::run_line;
+use crate::host::tools::{LastError, optional, read, run, run_line};
 use crate::model::net::Subnet;
 
 /// A rule as `iptables-save` prints it.
@@ -122,17 +121,36 @@ fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, V
     (wanted, surplus)
 }
 
-/// Whether `iptables` changes other tables than those of nftables. The kernel does not tell of such changes.
+/// Whether `iptables` changes other tables than those of nftables. The kernel does not tell of such changes, so an unknown kind counts, too.
 pub(super) fn is_legacy() -> bool {
-    run_line("iptables -V").is_ok_and(|version| version.contains("legacy"))
+    let version = LastError::default().take(optional(run_line("iptables -V")));
+    version.is_none_or(|version| version.is_some_and(|version| !version.contains("nf_tables")))
+}
+
+/// Whether a text has only comments and whole tables.
+fn is_whole(saved: &str) -> bool {
+    let is_in_table = saved.lines().try_fold(false, |is_in_table, line| match line {
+        _ if is_in_table => Some(line != "COMMIT"),
+        _ if line.is_empty() || line.starts_with('#') => Some(false),
+        _ => line.starts_with('*').then_some(true),
+    });
+    is_in_table == Some(false)
+}
+
+/// What `iptables-save` prints. None: it is not installed.
+///
+/// # Errors
+/// It fails, or its output is invalid.
+pub(super) fn saved() -> Result<Option<String>> {
+    optional(read("iptables-save", is_whole))
 }
 
 /// Adds the rules that are missing. Without `iptables` there is nothing that they have to precede.
 ///
 /// # Errors
-/// `iptables` refuses a rule.
+/// `iptables` does not list its rules, or refuses a rule.
 pub(super) fn accept_packets(subnet: Subnet, config: &NetworkConfig) -> Result<()> {
-    let Ok(saved) = run_line("iptables-save") else { return Ok(()) };
+    let Some(saved) = saved()? else { return Ok(()) };
     let lines = forward_changes(&saved, config);
     let mut done = Ok(());
     if !lines.is_empty() {
@@ -158,7 +176,8 @@ pub(super) fn accept_packets(subnet: Subnet, config: &NetworkConfig) -> Result<(
 
 /// Removes all rules of the agent. Returns their chains.
 pub(super) fn remove() -> Vec<String> {
-    let own = parse(&run_line("iptables-save").unwrap_or_default()).into_iter().filter(Rule::is_own);
+    let saved = LastError::default().take(saved()).flatten();
+    let own = parse(&saved.unwrap_or_default()).into_iter().filter(Rule::is_own);
     own.filter(|rule| run_line(&rule.command("-D")).is_ok()).map(|rule| rule.chain).collect()
 }
 
@@ -270,5 +289,12 @@ COMMIT
         let old =
             "*raw\n-A PREROUTING -d 10.210.9.0/24 -i gossipdtun0 -m comment --comment gossipd_services -j ACCEPT\n";
         assert!(!apply(old).contains("10.210.9.0"));
+    }
+
+    #[test]
+    fn list_that_ends_within_a_table_or_has_other_text_is_not_whole() {
+        let saved = "# Generated\n*filter\n:FORWARD DROP [0:0]\n-A FORWARD -j DOCKER-USER\nCOMMIT\n# Completed\n";
+        assert!(is_whole(saved) && is_whole(""));
+        assert!(!is_whole(&saved.replace("COMMIT\n", "")) && !is_whole(&format!("{saved}fan-map\n")));
     }
 }

@@ -17,7 +17,7 @@ use super::worker::Progress;
 use super::{CHECK_INTERVAL, RETRY, iptables, links, netlink, notices, return_path, separation};
 use crate::host::local::Local;
 use crate::host::names_link;
-use crate::host::tools::run_line;
+use crate::host::tools::{LastError, run_line};
 use crate::model::net::Subnet;
 use crate::model::problem::Problem;
 
@@ -230,7 +230,7 @@ impl Kernel {
 
 /// Removes everything that the agent has set up on this machine. Returns what was there.
 pub(crate) fn cleanup() -> Vec<String> {
-    let _ = return_path::remove();
+    LastError::default().record(&return_path::remove());
     let mut removed = [links::remove(), names_link::remove()].concat();
     for table in
         [format!("inet {}", config::TABLE), format!("inet {}", return_path::TABLE), format!("bridge {}", config::TABLE)]

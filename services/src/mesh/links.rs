@@ -277,10 +277,16 @@ pub(crate) fn remove() -> Vec<String> {
 }
 
 /// The subnet that this machine's bridge has, from an earlier run.
-pub(crate) fn present_subnet(pool: Pool) -> Option<Subnet> {
-    let links = rows(&format!("ip -j -4 addr show dev {BRIDGE}")).ok()?;
-    let addr = field(links.first()?.get("addr_info")?.get(0)?, "local")?.parse().ok()?;
-    pool.subnet_of(addr)
+///
+/// # Errors
+/// `ip` fails.
+pub(crate) fn present_subnet(pool: Pool) -> Result<Option<Subnet>> {
+    if Device::read(BRIDGE)?.is_none() {
+        return Ok(None);
+    }
+    let links = rows(&format!("ip -j -4 addr show dev {BRIDGE}"))?;
+    let address = |link: &Value| field(link.get("addr_info")?.get(0)?, "local")?.parse().ok();
+    Ok(links.first().and_then(address).and_then(|address| pool.subnet_of(address)))
 }
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Error, Result};
+use anyhow::{Context as _, Error, Result, ensure};
 use gossipd::api::{AttachRequest, EndpointSpec, EndpointsRequest};
 use gossipd::client::{Client, Standing};
 use gossipd::record::NodeId;
@@ -289,6 +289,12 @@ fn own<'a>(
     }
 }
 
+/// A label of the endpoint that claims this node's subnet. It has the last state of what the agent cannot read at its start.
+fn told(tables: &SharedTables, label: &str) -> Option<String> {
+    let tables = tables.snapshot();
+    tables.index.gateways_of(&tables.network, tables.own()?.id).find_map(|gateway| gateway.labels.get(label).cloned())
+}
+
 impl Shared {
     /// Whether it matters where processes of this machine listen: one may be a name server, or have a published port.
     fn listeners_matter(&self) -> bool {
@@ -313,7 +319,7 @@ impl Agent {
             in_force: None,
             confirmations: Confirmations::default(),
             probes: Probes::default(),
-            keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(),
+            keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(iptables::saved()),
             has_guarded_ports: shared.docker.is_some() && unpublished::is_in_kernel(),
             claim_due: None,
             sync_due: None,
@@ -453,10 +459,6 @@ impl Agent {
         }
         self.keys.refresh(self.kernel.key());
         self.secure_link.update(&self.shared.tables, &mut self.keys);
-        if is_first {
-            // Else the routes that the last process has moved into the device would leave it.
-            self.secure_link.read_answers().await;
-        }
     }
 
     /// What this node has to do. `labels`: see [`Agent::labels`].
@@ -489,9 +491,11 @@ impl Agent {
     fn labels(&mut self, me: NodeId) -> Result<BTreeMap<String, String>> {
         let has_all = self.kernel.applied().is_some_and(|before| before.has_secure_link && !before.waits_for_answers());
         let mut labels = self.secure_link.labels(&self.shared.tables, me, has_all);
-        labels.insert(ADDRESSES_LABEL.to_owned(), self.surroundings.addresses.clone());
+        let told = |label| told(&self.shared.tables, label);
+        let addresses = self.surroundings.addresses.clone().or_else(|| told(ADDRESSES_LABEL));
+        labels.insert(ADDRESSES_LABEL.to_owned(), addresses.unwrap_or_default());
         if self.args.encrypted {
-            labels.insert(KEY_LABEL.to_owned(), self.keys.ensure(TUNNEL)?);
+            labels.insert(KEY_LABEL.to_owned(), self.keys.ensure(TUNNEL, || told(KEY_LABEL))?);
         }
         Ok(labels)
     }
@@ -506,15 +510,23 @@ impl Agent {
     ) -> Result<()> {
         let taken: BTreeSet<_> = subnets.iter().filter(|(node, _)| **node != me).map(|(_, subnet)| *subnet).collect();
         let pool = self.args.default_addr_pool;
-        let present = || links::present_subnet(pool).filter(|subnet| !taken.contains(subnet));
+        let mut own = subnets.get(&me).copied();
+        if own.is_none() {
+            // Another subnet would end the tasks of this node, and could overlap its routes.
+            own = links::present_subnet(pool)?.filter(|subnet| !taken.contains(subnet));
+            ensure!(
+                own.is_some() || self.surroundings.addresses.is_some(),
+                "'ip' does not list the routes of this machine"
+            );
+        }
         let new = || {
             let tables = self.shared.tables.snapshot();
             let running = tables.members.iter().filter(|member| member.status.is_up()).map(|member| member.id);
             let rivals = running.filter(|node| !subnets.contains_key(node)).collect();
             pool.free(me, &rivals, &taken, |subnet| self.surroundings.overlaps.have(subnet))
         };
-        let free = subnets.get(&me).copied().or_else(present).or_else(new);
-        let subnet = free.context("all subnets are taken: start the agents with a larger --default-addr-pool")?;
+        let subnet =
+            own.or_else(new).context("all subnets are taken: start the agents with a larger --default-addr-pool")?;
         let addresses = vec![format!("{}/24", subnet.gateway())];
         let (task, state) = (Some(GATEWAY.to_owned()), EndpointState::Disabled);
         let gateway = EndpointSpec { task, state, addresses, labels, ..EndpointSpec::default() };

@@ -2,20 +2,31 @@
 
 use std::net::Ipv4Addr;
 
+use anyhow::Result;
+
 use super::config::{BRIDGE, NetworkConfig, TABLE};
+use super::netlink;
 use super::table::Table;
 use crate::host::names_link::{ADDRESS, LINK, SOCKETS};
-use crate::host::tools::run_line;
+use crate::host::tools::{LastError, read};
 
+/// The chain that gives queries their destination.
+const QUERIES: &str = "names_query";
 /// The names of the bridges that Docker makes by itself.
 pub(super) const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
 
 /// Whether the firewall of another program names [`SOCKETS`]. gossipd 0.4.0 has forwarded the queries to that address, and an operator may admit
-/// only that address.
-pub(super) fn is_former_address_named() -> bool {
+/// only that address. If a firewall cannot be read, queries keep the address that the last process has chosen.
+/// `of_iptables`: what `iptables-save` prints, if it is installed.
+pub(super) fn is_former_address_named(of_iptables: Result<Option<String>>) -> bool {
     let own = format!("inet {TABLE} {{");
-    let listed = ["nft list ruleset", "iptables-save"].map(|line| run_line(line).unwrap_or_default()).join("\ntable ");
-    listed.split("table ").any(|table| !table.starts_with(&own) && table.contains(&SOCKETS.to_string()))
+    let ruleset = read("nft list ruleset", |text| text.is_empty() || text.ends_with("\n}\n"));
+    [ruleset, of_iptables.map(Option::unwrap_or_default)].into_iter().any(|listed| {
+        let Some(listed) = LastError::default().take(listed) else {
+            return netlink::names_address(TABLE, QUERIES, SOCKETS);
+        };
+        listed.split("table ").any(|table| !table.starts_with(&own) && table.contains(&SOCKETS.to_string()))
+    })
 }
 
 /// The destination of forwarded queries.
@@ -32,7 +43,7 @@ pub(super) fn add_rules(config: &NetworkConfig, table: &mut Table) {
     let others = DOCKER_BRIDGES.into_iter().filter(|_| config.has_names_for_host);
     let rules: Vec<_> =
         std::iter::once(BRIDGE).chain(others).map(|link| format!("iifname \"{link}\" {lead}")).collect();
-    table.hook("names_query", "nat hook prerouting priority -111", &rules.join("\n"));
+    table.hook(QUERIES, "nat hook prerouting priority -111", &rules.join("\n"));
     table.hook("names_local", "nat hook output priority -111", if config.has_names_for_host { &lead } else { "" });
     // The answer depends on the container that asks, so no later rule may replace its address. Containers of other bridges ask as this
     // machine does: Docker drops packets for them that come from another link.

@@ -16,6 +16,12 @@ const GET_GENERATION: u16 = of_nftables(16);
 const GET_TABLE: u16 = of_nftables(1);
 const TABLE_NAME: u16 = 1;
 const TABLE_HANDLE: u16 = 4;
+/// `NFT_MSG_NEWCHAIN`, `NFT_MSG_GETCHAIN` and `NFT_MSG_GETRULE`
+const NEW_CHAIN: u16 = of_nftables(3);
+const GET_CHAIN: u16 = of_nftables(4);
+const GET_RULE: u16 = of_nftables(7);
+/// `NLM_F_DUMP`
+const ALL: u16 = 0x300;
 /// `NFT_MSG_GETSETELEM`
 const GET_ELEMENT: u16 = of_nftables(13);
 /// `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END`
@@ -55,6 +61,20 @@ pub(super) fn table_number(table: &str) -> Option<u64> {
         return None;
     }
     bytes(answer.get(HEADERS_BYTES..)?, TABLE_HANDLE).map(u64::from_be_bytes)
+}
+
+/// Whether a table of the family `inet` has a chain.
+pub(super) fn has_chain(table: &str, chain: &str) -> bool {
+    // The numbers are those of `NFTA_CHAIN_TABLE` and `NFTA_CHAIN_NAME`.
+    ask(GET_CHAIN, INET, &[text(1, table), text(3, chain)].concat()).is_ok_and(|answer| is_of_kind(&answer, NEW_CHAIN))
+}
+
+/// Whether the first rule of a chain in a table of the family `inet` has an address.
+pub(super) fn names_address(table: &str, chain: &str, address: Ipv4Addr) -> bool {
+    // The numbers are those of `NFTA_RULE_TABLE`, `NFTA_RULE_CHAIN` and `NFTA_DATA_VALUE`.
+    let (asked, wanted) = ([text(1, table), text(2, chain)].concat(), attribute(1, &address.octets()));
+    let rules = sent(&message(GET_RULE, ALL, INET, &asked)).and_then(|socket| answer(&socket));
+    rules.is_ok_and(|rules| rules.windows(wanted.len()).any(|bytes| bytes == wanted))
 }
 
 /// Whether a set in a table of the family `inet` is known to lack an address.
@@ -153,7 +173,7 @@ pub(super) fn sent(messages: &[u8]) -> Result<OwnedFd> {
 }
 
 fn answer(socket: &OwnedFd) -> Result<Vec<u8>> {
-    let mut answer = vec![0; 256];
+    let mut answer = vec![0; 2_048];
     let (length, _) = recv(socket, &mut answer[..], RecvFlags::DONTWAIT)?;
     answer.truncate(length);
     Ok(answer)

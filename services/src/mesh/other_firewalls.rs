@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
-use super::names;
 use super::table::Table;
+use super::{names, netlink};
 use crate::host::names_link::LINK;
 use crate::host::tools::{field, run_line};
 use crate::model::problem::{Kind, Problem};
@@ -27,9 +28,9 @@ fn objects<'a>(listed: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Val
     listed.get("nftables").and_then(Value::as_array).into_iter().flatten().filter_map(move |object| object.get(kind))
 }
 
-fn list(what: &str) -> Value {
-    let listed = run_line(&format!("nft -j list {what}")).unwrap_or_default();
-    serde_json::from_str(&listed).unwrap_or_default()
+fn list(what: &str) -> Result<Value> {
+    let line = format!("nft -j list {what}");
+    serde_json::from_str(&run_line(&line)?).with_context(|| format!("{line}: invalid output"))
 }
 
 /// Packets that a firewall has to admit.
@@ -120,18 +121,30 @@ pub(super) struct OtherFirewalls {
 
 impl OtherFirewalls {
     /// Compares the counters with those of the last look. `is_changed`: the firewall has changed since then, perhaps for the better.
-    pub(super) fn look(&mut self, is_changed: bool) {
-        let counters = list(&format!("counters table inet {TABLE}"));
-        for way in Way::ALL {
-            self.count(way, &counters, is_changed, || list("chains"));
-        }
+    ///
+    /// # Errors
+    /// `nft` fails. What was found before stays.
+    pub(super) fn look(&mut self, is_changed: bool) -> Result<()> {
+        let table = format!("inet {TABLE}");
+        let counters = match list(&format!("counters table {table}")) {
+            // Another program has deleted the table.
+            Err(_) if netlink::table_number(&table).is_none() => Value::Null,
+            counters => counters?,
+        };
+        Way::ALL.into_iter().try_for_each(|way| self.count(way, &counters, is_changed, || list("chains")))
     }
 
     pub(super) fn has_found_same(&self, other: &Self) -> bool {
         self.found == other.found
     }
 
-    fn count(&mut self, way: Way, counters: &Value, is_changed: bool, chains: impl Fn() -> Value) {
+    fn count(
+        &mut self,
+        way: Way,
+        counters: &Value,
+        is_changed: bool,
+        chains: impl Fn() -> Result<Value>,
+    ) -> Result<()> {
         let packets = |name| {
             let mut counter = objects(counters, "counter").filter(|counter| field(counter, "name") == Some(name));
             counter.next().and_then(|counter| counter.get("packets")?.as_u64()).unwrap_or_default()
@@ -142,9 +155,11 @@ impl OtherFirewalls {
         if is_changed || passed > had_passed {
             self.found.remove(&way);
         } else if entered.saturating_sub(had_entered) >= DROPPED_MIN {
+            let firewall = way.firewall(&chains()?);
             self.found.remove(&way);
-            self.found.extend(way.firewall(&chains()).map(|firewall| (way, firewall)));
+            self.found.extend(firewall.map(|firewall| (way, firewall)));
         }
+        Ok(())
     }
 
     /// What is wrong, and how to fix it. A firewall that drops more comes first.
@@ -219,7 +234,7 @@ mod tests {
         let mut look = |entered: u64, passed: u64, is_changed: bool, chains: &Value| {
             let counter = |name: &str, packets: u64| json!({ "counter": { "name": name, "packets": packets } });
             let counters = json!({ "nftables": [counter("entered", entered), counter("passed", passed)] });
-            obstacle.count(Way::ToTasks, &counters, is_changed, || chains.clone());
+            obstacle.count(Way::ToTasks, &counters, is_changed, || Ok(chains.clone())).unwrap();
             obstacle.finding(&NetworkConfig::default()).map(|problem| problem.what.contains("'inet filter forward'"))
         };
         assert_eq!(look(9, 9, false, &closed), None, "packets pass");

@@ -5,14 +5,16 @@
 //! `--cleanup` removes the device.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use gossipd::record::NodeId;
 use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, INNER_KEY_LABEL};
 
 use super::config::{Remote, SECURE};
-use super::wireguard;
 use super::worker::Worker;
+use super::{told, veths, wireguard};
 use crate::cluster::SharedTables;
+use crate::host::routes;
 use crate::host::tools::LastError;
 use crate::model::net::Subnet;
 
@@ -23,7 +25,9 @@ pub(super) struct SecureLink {
     key: Option<String>,
     /// The subnets of nodes that have answered through it.
     pub(super) answered: BTreeSet<Subnet>,
-    /// The keys of the nodes that have not.
+    /// Where the last process has routes through it, until the first pass takes them. Those nodes have answered.
+    routed: BTreeSet<Ipv4Addr>,
+    /// The keys of the nodes that have not answered.
     awaited: BTreeSet<String>,
     /// Lists the keys that have answered.
     handshakes: Worker<(), BTreeSet<String>>,
@@ -36,14 +40,14 @@ impl SecureLink {
     /// `is_encrypted`: the tunnels are.
     pub(super) fn new(is_encrypted: bool) -> Self {
         let is_possible = !is_encrypted && wireguard::is_possible();
-        // An earlier process may have created the device.
-        let key = if is_possible { wireguard::public_key(SECURE).ok() } else { None };
+        let mut of_answers = LastError::default();
         Self {
             is_possible,
-            key,
+            key: None,
+            routed: routes::destinations(SECURE),
             answered: BTreeSet::new(),
             awaited: BTreeSet::new(),
-            handshakes: Worker::new(|()| wireguard::answered()),
+            handshakes: Worker::new(move |()| of_answers.take(wireguard::answered()).unwrap_or_default()),
             heard: BTreeSet::new(),
             last_error: LastError::default(),
         }
@@ -60,8 +64,10 @@ impl SecureLink {
             let of_services = tables.services.all().flat_map(|service| service.spec.membership.networks());
             tables.are_encrypted(tables.overlays.all().map(|network| network.id.as_str()).chain(of_services))
         };
-        if self.is_possible && (self.exists() || is_wanted()) {
-            let created = keys.ensure(SECURE).map(|key| self.key = Some(key));
+        // An earlier process may have created the device.
+        let is_left = || veths::interfaces().contains(SECURE);
+        if self.is_possible && (self.exists() || is_wanted() || is_left()) {
+            let created = keys.ensure(SECURE, || told(tables, INNER_KEY_LABEL)).map(|key| self.key = Some(key));
             // Published ports do not depend on it.
             self.last_error.record(&created);
         }
@@ -76,14 +82,6 @@ impl SecureLink {
         flags.chain(self.key.clone().map(|key| (INNER_KEY_LABEL, key))).map(|(a, b)| (a.to_owned(), b)).collect()
     }
 
-    /// Waits for a list of the answers, if the device is there.
-    pub(super) async fn read_answers(&mut self) {
-        if self.exists() {
-            self.handshakes.order(());
-            self.heard = self.handshakes.finish().await.unwrap_or_default();
-        }
-    }
-
     /// Returns when a list of the answers is there: whether a further node has answered. The future may be dropped.
     pub(super) async fn next(&mut self) -> bool {
         self.heard = self.handshakes.next().await;
@@ -95,8 +93,9 @@ impl SecureLink {
         let keys: Vec<_> =
             remotes.iter().filter_map(|(subnet, remote)| Some((*subnet, remote.inner_key.as_ref()?))).collect();
         self.answered.retain(|subnet| keys.iter().any(|(other, _)| other == subnet));
-        let heard = std::mem::take(&mut self.heard);
-        self.answered.extend(keys.iter().filter(|(_, key)| heard.contains(*key)).map(|(subnet, _)| *subnet));
+        let (heard, routed) = (std::mem::take(&mut self.heard), std::mem::take(&mut self.routed));
+        let answered = keys.iter().filter(|(subnet, key)| heard.contains(*key) || routed.contains(&subnet.tunnel()));
+        self.answered.extend(answered.map(|(subnet, _)| *subnet));
         let silent = keys.into_iter().filter(|(subnet, _)| !self.answered.contains(subnet));
         self.awaited = silent.map(|(_, key)| key.clone()).collect();
         if !self.awaited.is_empty() {

@@ -11,14 +11,15 @@ use super::worker::{Progress, Worker};
 use crate::cluster::Tables;
 use crate::cluster::stamps::Stamp;
 use crate::host::listeners::{self, Listening};
+use crate::host::tools::LastError;
 use crate::model::net::{Pool, PublishedPort};
 
 /// Interval of looking for processes that listen on a published port, or on port 53.
 const LISTENING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Surroundings {
-    /// See [`links::host_addresses`].
-    pub(super) addresses: String,
+    /// See [`links::host_addresses`]. None: neither they nor the routes have been read yet.
+    pub(super) addresses: Option<String>,
     pub(super) overlaps: Overlaps,
     /// Where processes of this machine listen.
     pub(super) listening: Listening,
@@ -37,19 +38,18 @@ pub(super) struct Surroundings {
 
 impl Surroundings {
     pub(super) fn new() -> Self {
-        // If `ip` fails, the comparison of the links reports it.
-        let read_routes =
-            |pool| Some((links::host_addresses().ok()?, Overlaps::find(pool, links::foreign_routes().ok()?)));
+        let (mut of_sockets, mut of_routes) = (LastError::default(), LastError::default());
+        let read_routes = |pool| Ok((links::host_addresses()?, Overlaps::find(pool, links::foreign_routes()?)));
         Self {
-            addresses: String::new(),
+            addresses: None,
             overlaps: Overlaps::default(),
             listening: Listening::default(),
             looked: None,
             ports: BTreeMap::new(),
             own: None,
             unchecked: BTreeMap::new(),
-            sockets: Worker::new(|()| listeners::read()),
-            routes: Worker::new(read_routes),
+            sockets: Worker::new(move |()| of_sockets.take(listeners::read())),
+            routes: Worker::new(move |pool| of_routes.take(read_routes(pool))),
         }
     }
 
@@ -124,8 +124,8 @@ impl Surroundings {
 
     fn take_routes(&mut self, found: Option<(String, Overlaps)>) -> bool {
         let Some((addresses, overlaps)) = found else { return false };
-        let is_news = addresses != self.addresses || overlaps != self.overlaps;
-        self.addresses = addresses;
+        let is_news = Some(&addresses) != self.addresses.as_ref() || overlaps != self.overlaps;
+        self.addresses = Some(addresses);
         self.overlaps = overlaps;
         is_news
     }

@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNELS};
 use super::names::DOCKER_BRIDGES;
+use super::netlink;
 use super::table::Table;
-use crate::host::tools::run_line;
 
 /// The chain on a node whose network Docker does not protect. The next process finds that out by the name, also that of gossipd 0.7.0.
 const GUARDING: &str = "unpublished";
@@ -17,7 +17,7 @@ const ORDINARY: &str = "strangers";
 
 /// Whether the last process has guarded the network. That holds until the engine has said that it is not needed.
 pub(super) fn is_in_kernel() -> bool {
-    run_line(&format!("nft list chain inet {TABLE} {GUARDING}")).is_ok()
+    netlink::has_chain(TABLE, GUARDING)
 }
 
 /// Other machines, and containers of other networks, connect only to ports that the agent or Docker has published.

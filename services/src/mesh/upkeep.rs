@@ -19,7 +19,7 @@ use super::underlay::{Daemon, Underlay};
 use super::worker::{Progress, Worker};
 use super::{iptables, links, wireguard};
 use crate::host::local::Local;
-use crate::host::tools::{batch, run_line};
+use crate::host::tools::{LastError, batch, run_line};
 use crate::model::net::Subnet;
 use crate::model::problem::Problem;
 
@@ -112,7 +112,7 @@ struct Links {
 impl Upkeep {
     pub(super) fn new(vxlan_id: u32, local: Local) -> Self {
         let mut own = Links { vxlan_id, local, hardware: String::new() };
-        let mut other_firewalls = OtherFirewalls::default();
+        let (mut other_firewalls, mut unread) = (OtherFirewalls::default(), LastError::default());
         Self {
             iptables: Worker::new(|config: Arc<NetworkConfig>| {
                 let accept = || config.subnet().map_or(Ok(()), |subnet| iptables::accept_packets(subnet, &config));
@@ -125,7 +125,7 @@ impl Upkeep {
             }),
             hairpin: Worker::new(|()| Done::Hairpin(links::allow_hairpin())),
             counters: Worker::new(move |is_changed| {
-                other_firewalls.look(is_changed);
+                unread.record(&other_firewalls.look(is_changed));
                 Done::Counted(other_firewalls.clone())
             }),
             counting_due: None,

@@ -12,9 +12,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::config::BRIDGE;
+use super::device::Device;
 use crate::cluster::SharedTables;
 use crate::engine::Docker;
-use crate::host::tools;
+use crate::host::tools::{self, LastError};
 use crate::model::json::field;
 use crate::model::net::only_v4;
 use crate::model::network::DOCKER_NETWORK;
@@ -43,7 +44,14 @@ async fn rows(line: String) -> Result<Vec<Value>> {
 }
 
 /// Finds the containers of new interfaces. Returns whether each one has a container now.
+///
+/// # Errors
+/// `ip` or `nsenter` fails.
 async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
+    if Device::read(BRIDGE)?.is_none() {
+        known.clear();
+        return Ok(false);
+    }
     let links = rows(format!("ip -j link show master {BRIDGE}")).await?;
     let ends = links.iter().filter_map(|link| {
         Some((field(link, "ifname").as_str()?.to_owned(), [number(link, "ifindex")?, number(link, "link_index")?]))
@@ -53,13 +61,24 @@ async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
     if known.len() == ends.len() {
         return Ok(true);
     }
-    for (id, address) in docker.network(DOCKER_NETWORK).await?.addresses() {
+    // The engine may not answer.
+    let Ok(network) = docker.network(DOCKER_NETWORK).await else { return Ok(false) };
+    let mut read = Ok(());
+    for (id, address) in network.addresses() {
         let Some(address) = only_v4(address).filter(|address| !known.values().any(|other| other == address)) else {
             continue;
         };
-        let pid @ 1.. = docker.container(id).await?.state.pid else { continue };
-        // The container may have ended.
-        let inside = rows(format!("nsenter --target {pid} --net ip -j link show")).await.unwrap_or_default();
+        let Ok(container) = docker.container(id).await else { break };
+        let pid @ 1.. = container.state.pid else { continue };
+        let inside = match rows(format!("nsenter --target {pid} --net ip -j link show")).await {
+            Ok(inside) => inside,
+            // The container has ended.
+            Err(_) if fs::read_link(format!("/proc/{pid}/ns/net")).is_err() => continue,
+            Err(error) => {
+                read = Err(error);
+                continue;
+            }
+        };
         let is_inside = |[outer, inner]: [u64; 2]| {
             inside
                 .iter()
@@ -67,7 +86,7 @@ async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
         };
         known.extend(ends.iter().find(|(_, ends)| is_inside(**ends)).map(|(name, _)| (name.clone(), address)));
     }
-    Ok(known.len() == ends.len())
+    read.map(|()| known.len() == ends.len())
 }
 
 /// Whether the agent looks for containers. Time counts, not the number of looks: each change of an endpoint here leads to one.
@@ -92,12 +111,15 @@ impl Search {
 pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::Sender<Veths>) {
     let mut changes = tables.changes();
     let (mut search, mut known) = (Search::default(), Veths::new());
+    let mut unread = LastError::default();
     loop {
         let seen = tables.snapshot().own_stamp();
         if search.is_due(interfaces(), Instant::now()) {
-            // The engine may not answer.
-            if find(&docker, &mut known).await.unwrap_or_default() {
-                search.until = None;
+            match unread.take(find(&docker, &mut known).await) {
+                Some(true) => search.until = None,
+                Some(false) => {}
+                // Only a whole list shows that an interface has no container.
+                None => search.until = Some(Instant::now() + PATIENCE),
             }
             found.send_if_modified(|told| {
                 let is_new = *told != known;

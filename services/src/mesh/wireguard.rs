@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 use super::config::{NetworkConfig, SECURE};
 use super::device::{Device, Kind};
 use super::veths;
-use crate::host::tools::{run, run_line};
+use crate::host::tools::{optional, read, run, run_line};
 
 /// A device that exists for a moment only.
 const TRIAL: &str = "gossipdwg9";
@@ -32,12 +32,18 @@ pub(crate) fn is_key(text: &str) -> bool {
     digits.bytes().all(is_digit) && last.len() == 1 && "AEIMQUYcgkosw048".contains(last)
 }
 
+/// The `public` or the `private` key of a device. None: it has no key yet.
+fn key(link: &str, kind: &str) -> Result<Option<String>> {
+    let shown = read(&format!("wg show {link} {kind}-key"), |text| is_key(text.trim()) || text.trim() == "(none)")?;
+    Ok(Some(shown.trim().to_owned()).filter(|key| is_key(key)))
+}
+
 /// The public key of a device.
 ///
 /// # Errors
-/// There is none of this module with that name.
+/// There is none of this module with that name, it has no key, or `wg` fails.
 pub(crate) fn public_key(link: &str) -> Result<String> {
-    Ok(run_line(&format!("wg show {link} public-key"))?.trim().to_owned())
+    key(link, "public")?.with_context(|| format!("{link} has no key"))
 }
 
 /// Whether this machine could have such a device.
@@ -47,7 +53,9 @@ pub(crate) fn is_possible() -> bool {
         let _ = run_line(&format!("ip link add {TRIAL} type wireguard"));
         run_line(&format!("ip link del {TRIAL}"))
     };
-    run_line("wg --version").is_ok() && (run_line("wireguard-go --version").is_ok() || add().is_ok())
+    let is_installed = |line| !matches!(optional(run_line(line)), Ok(None));
+    is_installed("wg --version")
+        && (exists(SECURE).unwrap_or(true) || run_line("wireguard-go --version").is_ok() || add().is_ok())
 }
 
 /// The public keys of this machine's devices, so that not each pass runs `wg`.
@@ -60,12 +68,13 @@ impl Keys {
         self.0.retain(|link, key| found.is_none_or(|found| found == key) && veths::interfaces().contains(*link));
     }
 
-    /// See [`ensure`].
-    pub(super) fn ensure(&mut self, link: &'static str) -> Result<String> {
+    /// See [`ensure`]. `told`: the key that other nodes have. It holds while the device is there and `wg` fails, which the comparison of
+    /// the links reports.
+    pub(super) fn ensure(&mut self, link: &'static str, told: impl FnOnce() -> Option<String>) -> Result<String> {
         if let Some(key) = self.0.get(link) {
             return Ok(key.clone());
         }
-        let key = ensure(link)?;
+        let key = ensure(link).or_else(|error| told().filter(|_| exists(link).unwrap_or(true)).ok_or(error))?;
         self.0.insert(link, key.clone());
         Ok(key)
     }
@@ -76,13 +85,13 @@ impl Keys {
 /// # Errors
 /// `wg` is not installed, or neither the kernel nor `wireguard-go` provides such a device.
 pub(crate) fn ensure(link: &str) -> Result<String> {
-    match public_key(link) {
-        Ok(key) if is_key(&key) => return Ok(key),
-        // An agent has ended before it could set the key.
-        Ok(_) => {}
-        Err(_) => create(link)?,
+    if !exists(link)? {
+        create(link)?;
+    } else if let Some(key) = key(link, "public")? {
+        return Ok(key);
     }
-    let key = run_line("wg genkey")?;
+    // The device is new, or an agent has ended before it could set the key.
+    let key = read("wg genkey", |text| is_key(text.trim()))?;
     run("wg", &["set", link, "private-key", "/dev/stdin"], &key)?;
     public_key(link)
 }
@@ -136,15 +145,19 @@ fn configuration(config: &NetworkConfig, link: &str, private_key: &str) -> Strin
 /// # Errors
 /// `wg` fails.
 pub(crate) fn set_peers(config: &NetworkConfig, link: &str) -> Result<()> {
-    let private_key = run_line(&format!("wg show {link} private-key"))?;
-    run("wg", &["syncconf", link, "/dev/stdin"], &configuration(config, link, private_key.trim())).map(drop)
+    let private_key = key(link, "private")?.with_context(|| format!("{link} has no key"))?;
+    run("wg", &["syncconf", link, "/dev/stdin"], &configuration(config, link, &private_key)).map(drop)
 }
 
-/// The subnets of peers that have answered on [`SECURE`], by their keys.
-pub(crate) fn answered() -> BTreeSet<String> {
-    let listed = run_line(&format!("wg show {SECURE} latest-handshakes")).unwrap_or_default();
+/// The keys of the peers that have answered on [`SECURE`].
+///
+/// # Errors
+/// `wg` fails.
+pub(crate) fn answered() -> Result<BTreeSet<String>> {
+    let is_peer = |line: &str| line.split_once('\t').is_some_and(|(key, at)| is_key(key) && at.parse::<u64>().is_ok());
+    let listed = read(&format!("wg show {SECURE} latest-handshakes"), |text| text.lines().all(is_peer))?;
     let answered = listed.lines().filter_map(|line| line.split_once('\t')).filter(|(_, at)| *at != "0");
-    answered.map(|(key, _)| key.to_owned()).collect()
+    Ok(answered.map(|(key, _)| key.to_owned()).collect())
 }
 
 /// The overhead of the tunnel in bytes, which the MTU has to leave.

@@ -11,6 +11,14 @@ use crate::released_programs::released_programs;
 use crate::skip::skip;
 use crate::three_hosts::wait_for_replicas;
 
+/// The tools whose output the mesh reads, each with the arguments of its questions. A pass tells only its first error, so they fail in groups.
+const QUESTIONS: [&[(&str, &str)]; 4] = [
+    &[("ip", "*-j*")],
+    &[("bridge", "*-j*"), ("nft", "*list*")],
+    &[("wg", "show*"), ("ss", "*")],
+    &[("iptables", "-V"), ("iptables-save", "*")],
+];
+
 /// Puts a script in the place of a tool. It runs `lines` for the agent only, with the real tool in `$real`.
 fn stand_in(host: &Host, tool: &str, lines: &str) {
     let path = host.namespace.sh(&format!("readlink -f $(command -v {tool})")).unwrap();
@@ -62,7 +70,7 @@ fn with_encrypted_network(
 /// What a tunnel depends on: the numbers of the devices, the keys, the routes, and the rules among those of Docker.
 fn tunnels(machine: &Machine<'_>) -> String {
     machine.sh("ip -o link | grep -o '^[0-9]*: gossipd[a-z]*0'; wg show all public-key; wg show all peers
-        ip route show proto 210; ip rule; iptables-save | grep gossipd_services")
+        ip route show proto 210; ip rule; iptables-save | grep gossipd_services; nft list chain inet gossipd_services names_query")
 }
 
 /// Returns when the agent of the first machine has applied a change, or has said that it cannot.
@@ -104,6 +112,45 @@ fn tunnels_of_the_released_version_outlast_the_upgrade_and_the_way_back() {
 }
 
 #[test]
+fn agent_that_cannot_read_its_tools_warns_and_keeps_its_tunnels_and_tasks() {
+    with_encrypted_network(
+        present_programs(),
+        |_| (),
+        |machines, check| {
+            let (host, before) = (machines[0].host, tunnels(&machines[0]));
+            let faults =
+                ["exit 139", "echo fan-map; exit", "text=$($real \"$@\"); printf %s \"${text:0:${#text}*2/3}\"; exit"];
+            let mut ports = 9_000..;
+            for (fault, questions) in faults.into_iter().flat_map(|fault| QUESTIONS.map(|questions| (fault, questions)))
+            {
+                for (tool, question) in questions {
+                    stand_in(host, tool, &format!("case \"$*\" in {question}) {fault} ;; esac"));
+                }
+                let earlier = fs::read_to_string(host.log("agent.log")).unwrap().len();
+                machines[0].swarm.restart();
+                if questions[0].0 == "ip" {
+                    // A new process that cannot check its bridge leaves the tables as they are.
+                    machines[0].wait_for_text("gossipctl status", "not up to date: ip -j");
+                } else {
+                    wait_for_pass(&machines[0], ports.next().unwrap());
+                }
+                for (tool, _) in questions.iter().filter(|(tool, _)| *tool != "iptables") {
+                    wait_for(&format!("a warning of {tool} with '{fault}'"), || {
+                        let log = fs::read_to_string(host.log("agent.log")).unwrap().split_off(earlier);
+                        let is_told = |line: &str| line.contains("WARN") && line.contains(&format!(" {tool}"));
+                        if log.lines().any(is_told) { Ok(()) } else { Err(log) }
+                    });
+                }
+                check(machines);
+                assert_eq!(tunnels(&machines[0]), before, "{fault}: {questions:?}");
+                questions.iter().for_each(|(tool, _)| stand_in(host, tool, ""));
+            }
+            machines[0].wait_for_no_text("gossipctl status", "not up to date");
+        },
+    );
+}
+
+#[test]
 fn tunnel_that_cannot_be_set_up_does_not_hold_back_the_device_inside() {
     with_encrypted_network(
         present_programs(),
@@ -115,6 +162,30 @@ fn tunnel_that_cannot_be_set_up_does_not_hold_back_the_device_inside() {
             machines[0].swarm.restart();
             machines[0].wait_for_text("gossipctl status", "ip link set gossipdtun0");
             check(machines);
+        },
+    );
+}
+
+#[test]
+fn queries_keep_the_address_that_a_firewall_names_while_that_firewall_cannot_be_read() {
+    if let Some(reason) = unmet_requirement(&["bash --version"]) {
+        return skip(&reason);
+    }
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            machine.sh(
+                "nft 'add table ip own; add chain ip own open; add rule ip own open ip daddr 169.254.210.53 accept'",
+            );
+            for (port, lines) in [(9_000, ""), (9_001, "case \"$*\" in *list*) exit 139 ;; esac")] {
+                stand_in(machine.host, "nft", lines);
+                machine.swarm.restart();
+                wait_for_pass(machine, port);
+                let rules = machine.sh("nft list chain inet gossipd_services names_query");
+                assert!(rules.contains("169.254.210.53"), "{lines}: {rules}");
+            }
         },
     );
 }
