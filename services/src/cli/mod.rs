@@ -283,6 +283,7 @@ mod tests {
             service_id: String::new(),
             service_name: String::new(),
             addresses: Vec::new(),
+            ports: Vec::new(),
             is_enabled: true,
             record: TaskRecord { at_ms, container: container.map(str::to_owned), ..TaskRecord::new(1, (1, 0), state) },
         };

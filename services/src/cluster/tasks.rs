@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use gossipd::api::Endpoint;
 use gossipd::api::watch::Values;
+use gossipd::api::{Endpoint, Port};
 use gossipd::client::Update;
 use gossipd::record::NodeId;
 use gossipd::record::network::{Cidr, EndpointState};
@@ -24,6 +24,8 @@ pub(crate) struct ListedTask {
     pub(crate) service_id: String,
     pub(crate) service_name: String,
     pub(crate) addresses: Vec<Cidr>,
+    /// Its published ports, while it takes traffic.
+    pub(crate) ports: Vec<Port>,
     /// The state of its endpoint.
     pub(crate) is_enabled: bool,
     pub(crate) record: TaskRecord,
@@ -40,6 +42,7 @@ impl ListedTask {
             service_id: service.id.clone().unwrap_or_else(|| service.name.clone()),
             service_name: service.name.clone(),
             addresses: endpoint.cidrs().collect(),
+            ports: endpoint.ports.clone(),
             is_enabled,
             record,
         })

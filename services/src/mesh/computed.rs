@@ -10,7 +10,7 @@ use gossipd_core::traffic::Machine;
 
 use super::config::NetworkConfig;
 use super::containers::{Containers, Subnets};
-use super::targets::{LostPorts, Targets};
+use super::targets::{PortOwners, Targets};
 use super::wanted::{Inputs, Settings};
 use crate::cluster::Tables;
 use crate::cluster::index::Group;
@@ -34,14 +34,16 @@ impl<'a> Own<'a> {
     /// The inputs for all services.
     pub(super) fn inputs(self, tables: &'a Tables) -> Inputs<'a> {
         let services = tables.virtual_services().map(|(address, service)| (address, service.id.clone()));
-        let mut lost_ports = LostPorts::new();
-        for lost in tables.lost_ports() {
-            lost_ports.entry(lost.port).or_default().insert(lost.loser.id.clone());
-        }
-        self.inputs_for(tables, services.collect(), lost_ports)
+        let owners = tables.port_owners().into_iter().map(|(port, owner)| (port, owner.id.clone()));
+        self.inputs_for(tables, services.collect(), PortOwners::new(owners.collect()))
     }
 
-    fn inputs_for(self, tables: &'a Tables, services: BTreeMap<Ipv4Addr, String>, lost_ports: LostPorts) -> Inputs<'a> {
+    fn inputs_for(
+        self,
+        tables: &'a Tables,
+        services: BTreeMap<Ipv4Addr, String>,
+        port_owners: PortOwners,
+    ) -> Inputs<'a> {
         let Self { me, pool, is_encrypted, has_secure_link, listening, machines } = self;
         Inputs {
             me,
@@ -57,7 +59,7 @@ impl<'a> Own<'a> {
             machines,
             services,
             workers: tables.agents(),
-            lost_ports,
+            port_owners,
         }
     }
 }
@@ -123,7 +125,7 @@ impl Computed {
         for service in tables.tasks().changed_since(read)? {
             self.containers.update(&mut config.separation, tables, service, &subnets)?;
         }
-        let inputs = own.inputs_for(tables, services, self.targets.lost_ports());
+        let inputs = own.inputs_for(tables, services, self.targets.port_owners());
         inputs.update(&mut config, &ports, &mut self.targets, &self.subnets);
         Some(config)
     }

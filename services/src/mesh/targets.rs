@@ -23,8 +23,8 @@ pub(super) struct Target {
     pub(super) silent: BTreeSet<SocketAddr>,
 }
 
-/// Published ports, each with the ids of the services that have it although an older service does.
-pub(super) type LostPorts = BTreeMap<PublishedPort, BTreeSet<String>>;
+/// The ids of the [owners of ports](crate::cluster::Tables::port_owners).
+pub(super) type PortOwners = Arc<BTreeMap<PublishedPort, String>>;
 
 /// What a target depends on, beside its endpoints.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) struct Basis {
     pub(super) me: NodeId,
     pub(super) all_traffic: Stamp,
     pub(super) machines: BTreeMap<NodeId, Machine>,
-    pub(super) lost_ports: LostPorts,
+    pub(super) port_owners: PortOwners,
     pub(super) unrouted: BTreeSet<Subnet>,
 }
 
@@ -57,8 +57,8 @@ impl Targets {
     }
 
     /// Those of the last [`Self::refresh`].
-    pub(super) fn lost_ports(&self) -> LostPorts {
-        self.basis.as_ref().map(|basis| basis.lost_ports.clone()).unwrap_or_default()
+    pub(super) fn port_owners(&self) -> PortOwners {
+        self.basis.as_ref().map(|basis| Arc::clone(&basis.port_owners)).unwrap_or_default()
     }
 
     pub(super) fn get(&mut self, group: Group, index: &Index, find: impl FnOnce(&Group) -> Target) -> &Target {

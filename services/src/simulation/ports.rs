@@ -1,10 +1,14 @@
-//! Stories about services that want the same host port.
+//! Stories about published ports: services that want the same port, updates that change ports, and too many ports.
 
 use serde_json::{Value, json};
 
 use super::Shared;
+use super::engine::LOCAL_IMAGE;
+use super::life::Fault;
 use super::operator::{Operator, VOLUME, spec};
 use super::story::{tell, wait};
+use crate::cluster::index::Group;
+use crate::docker_api::http::Request;
 
 /// A service with a host port, which gives up after its second failure.
 fn with_port(port: u16, mut spec: Value) -> Value {
@@ -135,5 +139,90 @@ fn services_can_exchange_their_host_ports() {
         }
         assert_eq!(world.starts(), 4);
         assert_no_failure(&first, "canary").await;
+    });
+}
+
+/// A service whose old task stops first, with these published ports and their targets.
+fn publishing(name: &str, image: &str, ports: impl IntoIterator<Item = (u16, u16)>, mode: &str) -> Value {
+    let port = |(published, target)| json!({ "PublishedPort": published, "TargetPort": target, "PublishMode": mode });
+    let mut spec = spec(name, 1, 1);
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = image.into();
+    spec["EndpointSpec"] = json!({ "Ports": Vec::from_iter(ports.into_iter().map(port)) });
+    spec["UpdateConfig"] = json!({ "Order": "stop-first", "Monitor": 1_000_000_000 });
+    spec
+}
+
+/// The published ports and their targets, of all endpoints of a service that take traffic.
+fn published(world: &Shared, service: &str) -> Vec<(u16, u16)> {
+    let tables = world.operator(0).unwrap().api.tables.snapshot();
+    let endpoints = tables.endpoints(&Group::Service(tables.services.find(service).unwrap().id.clone()));
+    endpoints.flat_map(|endpoint| &endpoint.ports).map(|port| (port.published, port.target)).collect()
+}
+
+#[test]
+fn old_task_keeps_its_ports_through_failed_updates_and_restarts_of_its_agent() {
+    for mode in ["ingress", "host"] {
+        tell([2, 1], async |world, first| {
+            first.deploy(&on(1, publishing("canary", "life:1", [(8302, 80)], mode))).await.unwrap();
+            world.place("canary").await;
+            wait(2).await;
+            // After the second update, no stored spec has the ports of the task.
+            for ports in [(8302, 3_000), (8303, 3_001), (8304, 3_002)] {
+                first.deploy(&on(1, publishing("canary", LOCAL_IMAGE, [ports], mode))).await.unwrap();
+                wait(4).await;
+                assert_eq!(first.inspect("canary").await["UpdateStatus"]["State"], "paused");
+                assert_eq!(published(world, "canary"), [(8302, 80)], "{mode} {ports:?}");
+                world.have(1, Fault::Agent, 1).await;
+                wait(4).await;
+                assert_eq!(published(world, "canary"), [(8302, 80)], "{mode} {ports:?}");
+            }
+            let tasks = first.api.tasks(&Request::with_parameters(&[])).await.ok().unwrap();
+            let shown = tasks.as_array().unwrap().iter().map(|task| &task["Status"]["PortStatus"]["Ports"][0]);
+            let shown = Vec::from_iter(shown.filter_map(|port| port["PublishedPort"].as_u64()));
+            assert_eq!((shown, world.starts()), (Vec::from_iter((mode == "host").then_some(8302)), 1));
+
+            first.deploy(&on(1, publishing("canary", "life:2", [(8303, 3_000)], mode))).await.unwrap();
+            wait(5).await;
+            assert_eq!(published(world, "canary"), [(8303, 3_000)]);
+        });
+    }
+}
+
+#[test]
+fn port_that_an_old_task_yields_to_another_service_is_a_finding_until_its_update_goes_on() {
+    tell([2, 1], async |world, first| {
+        let finding = || world.finding_with(1, "port 8302/tcp no longer leads to the old tasks of service canary");
+        first.deploy(&publishing("canary", "life:1", [(8302, 80)], "ingress")).await.unwrap();
+        world.place("canary").await;
+        wait(2).await;
+        first.deploy(&publishing("canary", LOCAL_IMAGE, [(8303, 80)], "ingress")).await.unwrap();
+        wait(7).await;
+        assert_eq!(finding(), None);
+
+        first.deploy(&publishing("canary2", "life:1", [(8302, 80)], "ingress")).await.unwrap();
+        wait(7).await;
+        let (what, remedy) = finding().unwrap();
+        assert!(what.contains("service canary2") && remedy.contains("deploy a corrected spec"), "{what}: {remedy}");
+        first.deploy(&publishing("canary", "life:2", [(8303, 80)], "ingress")).await.unwrap();
+        wait(7).await;
+        assert_eq!(finding(), None);
+    });
+}
+
+#[test]
+fn chosen_port_is_not_the_port_of_an_old_task() {
+    tell([1, 1], async |world, first| {
+        let choosing = publishing("canary2", "life:1", [(0, 80)], "ingress");
+        first.deploy(&choosing).await.unwrap();
+        wait(3).await;
+        let favourite = published(world, "canary2");
+        first.remove("canary2").await.unwrap();
+        first.deploy(&publishing("canary", "life:1", favourite.clone(), "ingress")).await.unwrap();
+        wait(3).await;
+        first.deploy(&publishing("canary", LOCAL_IMAGE, [], "ingress")).await.unwrap();
+        first.deploy(&choosing).await.unwrap();
+        wait(3).await;
+        assert_eq!((published(world, "canary"), published(world, "canary2").len()), (favourite.clone(), 1));
+        assert_ne!(published(world, "canary2"), favourite);
     });
 }

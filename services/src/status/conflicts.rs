@@ -32,6 +32,7 @@ pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infall
 /// All findings.
 pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
+    let ports = ports.chain(tables.yielded_ports().into_iter().map(|lost| of_yielded_port(&lost)));
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
     let files = tables.services.all().filter_map(|service| of_file(tables, service));
     let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(of_full_disks(tables));
@@ -106,6 +107,19 @@ fn of_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) ->
         format!("port {port}/{protocol} does not lead to service {name}: the older service {winner} has the same port"),
         format!(
             "on a manager: docker service update --publish-rm {target}/{protocol} {name}, then --publish-add another port"
+        ),
+    )
+}
+
+fn of_yielded_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) -> Problem {
+    let (winner, name) = (&winner.name, &loser.name);
+    Problem::new(
+        Kind::Conflicts,
+        format!(
+            "port {port}/{protocol} no longer leads to the old tasks of service {name}: service {winner} has taken it"
+        ),
+        format!(
+            "let the update of {name} end; if it is paused, see why with 'gossipctl service ps {name}', and deploy a corrected spec"
         ),
     )
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use gossipd::api::Port;
 use gossipd::record::network::{Cidr, PublishMode};
 use serde_json::{Value, json};
 
@@ -135,8 +136,7 @@ impl Shown {
             if let Some(image) = entry(&mut template, "ContainerSpec").and_then(|container| entry(container, "Image")) {
                 *image = record.image.clone().into();
             }
-            let is_host = |port: &&Value| text(field(port, "PublishMode")) == "host" && record.state == State::Running;
-            let ports: Vec<_> = list(path(&document.content, "EndpointSpec.Ports")).iter().filter(is_host).collect();
+            let ports = host_ports(task, document);
             // Clients read a missing code as 0, and some need the object.
             let container = json!({ "ContainerID": record.container.clone().unwrap_or_default(), "PID": 0,
                 "ExitCode": record.exit_code().unwrap_or(UNKNOWN_EXIT_CODE) });
@@ -160,4 +160,18 @@ impl Shown {
             "NodeID": node, "Status": status, "DesiredState": desired });
         with(shown, more)
     }
+}
+
+/// The ports of its node that a running task has. Those of an earlier spec are only in its endpoint.
+fn host_ports(task: &ListedTask, document: &Document) -> Vec<Value> {
+    let shown = |port: &Port| json!({ "Protocol": port.protocol, "TargetPort": port.target, "PublishedPort": port.published, "PublishMode": port.mode });
+    let mut ports = match task.record.state {
+        State::Running if task.record.version == document.version => {
+            list(path(&document.content, "EndpointSpec.Ports")).to_vec()
+        }
+        State::Running => task.ports.iter().map(shown).collect(),
+        _ => Vec::new(),
+    };
+    ports.retain(|port| text(field(port, "PublishMode")) == "host");
+    ports
 }

@@ -195,6 +195,7 @@ mod tests {
             service_id: "s1".to_owned(),
             service_name: "web".to_owned(),
             addresses: Vec::new(),
+            ports: Vec::new(),
             is_enabled: true,
             record: TaskRecord {
                 at_ms: *at_ms,

@@ -16,7 +16,7 @@ use crate::model::document::{Document, Spec as _};
 use crate::model::fields::{check_service, unknown_labels};
 use crate::model::ids::fnv1a;
 use crate::model::json::{entry, field, list, path, path_mut, text};
-use crate::model::net::RESERVED;
+use crate::model::net::{PublishedPort, RESERVED};
 use crate::model::network::HOST_NETWORK;
 use crate::model::service::ServiceSpec;
 use crate::model::stored::{self, Findings};
@@ -127,7 +127,7 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     let others = tables.services.all().filter(|other| other.name != name).flat_map(|other| &other.spec.ports);
     let taken = others.map(|port| (port.protocol, port.published)).collect();
     let (start, asked) = (u16::try_from(fnv1a(name.bytes()) % 10_000).unwrap_or(0), content.clone());
-    assign_ports(&mut content, before, &taken, start)?;
+    assign_ports(&mut content, before, (&taken, &tables.index.ports().collect()), start)?;
     stored::note_chosen_ports(&mut content, &asked);
 
     let spec = ServiceSpec::parse(&content);
@@ -245,11 +245,11 @@ fn check_references(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -
 }
 
 /// Gives each port without a published one that of the service before, or a free one. `taken`: the published ports of all services.
-/// `start`: where the search begins.
+/// `in_use`: those of all endpoints, also of old tasks. `start`: where the search begins.
 fn assign_ports(
     spec: &mut Value,
     before: &ServiceSpec,
-    taken: &BTreeSet<(Protocol, u16)>,
+    (taken, in_use): (&BTreeSet<PublishedPort>, &BTreeSet<PublishedPort>),
     start: u16,
 ) -> Result<(), Refused> {
     let mut taken = taken.clone();
@@ -267,7 +267,8 @@ fn assign_ports(
             .find(|port| port.protocol == protocol && u64::from(port.target) == target && is_free(port.published));
         let count = RANDOM_PORTS.end() - RANDOM_PORTS.start() + 1;
         let free = (0..count).map(|n| RANDOM_PORTS.start() + (start % count + n) % count);
-        let free = known.map(|port| port.published).or_else(|| free.into_iter().find(|port| is_free(*port)));
+        let mut free = free.filter(|port| is_free(*port) && !in_use.contains(&(protocol, *port)));
+        let free = known.map(|port| port.published).or_else(|| free.next());
         let free = free
             .ok_or_else(|| Cause::Invalid.refuse("all ports from 30000 to 32767 are in use: name a published port"))?;
         taken.insert((protocol, free));

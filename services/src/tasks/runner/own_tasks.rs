@@ -53,6 +53,8 @@ pub(super) struct OwnTask {
     pub(super) is_suspended: bool,
     /// The spec with which it has started, if this process knows that spec.
     pub(super) document: Option<Arc<Document>>,
+    /// The published ports of that spec. Its container knows nothing of those of a later spec.
+    pub(super) ports: Vec<Port>,
     /// See [`TaskContainer::cancelled`].
     pub(super) cancelled: Arc<Notify>,
     /// gossipd has not got its last state.
@@ -86,6 +88,7 @@ impl OwnTask {
             is_busy: false,
             is_suspended: false,
             document: None,
+            ports: Vec::new(),
             cancelled,
             is_unpublished: false,
             delayed_since: None,
@@ -102,6 +105,12 @@ fn spec_of(tables: &Tables, present: &Arc<Document>, record: &TaskRecord) -> Opt
     let content = present.previous.clone()?;
     let previous = Document { spec: ServiceSpec::parse(&content), content, ..Document::clone(present) };
     (record.runs == Some(tables.fingerprint(&previous))).then(|| Arc::new(previous))
+}
+
+/// The published ports of a task of the last process. After two updates that it has not followed, only its endpoint has them.
+fn ports_of(tables: &Tables, task: &ListedTask, document: Option<&Arc<Document>>) -> Vec<Port> {
+    let present = || tables.services.with_id(&task.service_id).filter(|_| !task.is_enabled);
+    document.or_else(present).map_or(&task.ports, |document| &document.spec.ports).clone()
 }
 
 #[derive(Debug)]
@@ -146,9 +155,12 @@ impl OwnTasks {
             if let Some(document) = document.as_ref().filter(|_| record.state.is_live()) {
                 record.host_ports = document.spec.host_ports();
             }
+            let ports = ports_of(&tables, task, document.as_ref());
             let is_completed = record.data != task.record.data && !record.data.is_none()
                 || record.hostname != task.record.hostname
-                || record.host_ports != task.record.host_ports;
+                || record.host_ports != task.record.host_ports
+                // gossipd 0.8.0 publishes the ports of the present spec.
+                || task.is_enabled && ports != task.ports;
             // The container of a task that was leaving may have ended.
             let is_unpublished = record.state == State::Running && is_completed || record.leaving.take().is_some();
             let address = task.addresses().next();
@@ -156,7 +168,7 @@ impl OwnTasks {
             let held = held.map(|(address, service)| {
                 Arc::new(self.access.local.addresses.hold(address, &service.spec.membership))
             });
-            let own = OwnTask { held, is_unpublished, document, ..OwnTask::new(record, service, address) };
+            let own = OwnTask { held, is_unpublished, document, ports, ..OwnTask::new(record, service, address) };
             self.tasks.insert(task.name.clone(), own);
         }
     }
@@ -404,7 +416,7 @@ impl OwnTasks {
             return (None, Vec::new());
         };
         let hold = || self.access.local.addresses.hold(address, &spec.membership);
-        ((!spec.membership.uses_host_network()).then(hold), spec.ports.clone())
+        ((!spec.membership.uses_host_network()).then(hold), own.ports.clone())
     }
 
     /// This node has all that a claimed task needs.
@@ -419,7 +431,7 @@ impl OwnTasks {
             (self.data(&tables, id, document).unwrap_or_default(), self.hostname(&tables, id, document));
         if let Some(own) = self.tasks.get_mut(id) {
             (own.record.hostname, own.document) = (hostname, Some(Arc::clone(document)));
-            own.record.host_ports = document.spec.host_ports();
+            (own.record.host_ports, own.ports) = (document.spec.host_ports(), document.spec.ports.clone());
             own.record.engine = (!document.spec.restart.after_success).then(|| self.access.engine.process()).flatten();
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }
@@ -530,12 +542,8 @@ impl OwnTasks {
     /// Writes a task as an endpoint.
     pub(super) async fn publish(&mut self, id: &str) -> Result<()> {
         let Some(own) = self.tasks.get(id) else { return Ok(()) };
-        let ports = {
-            let tables = self.access.tables.snapshot();
-            tables.services.find(&own.service.id).map(|document| document.spec.ports.clone()).unwrap_or_default()
-        };
         let is_enabled = own.address.is_some() && own.record.state == State::Running;
-        let done = self.container(id).publish(own.address, is_enabled, ports, None).await;
+        let done = self.container(id).publish(own.address, is_enabled, own.ports.clone(), None).await;
         self.change(id, |own| own.is_unpublished = done.is_err());
         done.map(drop)
     }

@@ -268,11 +268,9 @@ impl Steps {
 
     /// Tries the published ports of the tasks that [are closed](crate::model::record::TaskRecord::is_closed).
     pub(super) fn probe_ports(&self, own: &OwnTasks) {
-        let tables = self.access.tables.snapshot();
         for (id, task) in own.iter().filter(|(_, task)| task.record.is_closed && !task.is_busy) {
-            let document = task.document.as_ref().or_else(|| tables.services.with_id(&task.service.id));
-            let Some((address, document)) = task.address.zip(document) else { continue };
-            let ports: Vec<_> = document.spec.ports.iter().map(|port| SocketAddr::new(address, port.target)).collect();
+            let Some(address) = task.address else { continue };
+            let ports: Vec<_> = task.ports.iter().map(|port| SocketAddr::new(address, port.target)).collect();
             let engine = Arc::clone(&self.access.engine);
             let id = id.clone();
             let probe = async move {
