@@ -1,6 +1,7 @@
 //! Services that want the same port of a node.
 
 use crate::cluster::{present_programs, wait_for};
+use crate::host::on_machines;
 use crate::released_programs::released_programs;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
 
@@ -37,4 +38,43 @@ fn task_of_the_released_version_keeps_its_container_and_its_port_and_another_ser
         let tasks = machines[0].sh("gossipctl service ps new");
         assert!(!tasks.contains("failed"), "{tasks}");
     });
+}
+
+#[test]
+fn task_in_the_network_of_the_host_is_updated_beside_its_own_port_but_not_beside_that_of_another_program() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            let options =
+                "--mode global --stop-signal KILL --network host --publish mode=host,published=9100,target=9100";
+            machine.swarm.docker(&format!("service create --detach --name exporter {options} small httpd -f -p 9100"));
+            for restarts_agent in [false, true] {
+                wait_for_replicas(&machine.swarm, "exporter", "1/1");
+                machine.wait_for_text("ss -Hltn", ":9100");
+                let old = machine.containers("exporter");
+                if restarts_agent {
+                    machine.swarm.restart();
+                }
+                machine.swarm.docker("service update --detach --force --update-monitor 1s exporter");
+                wait_for("the next task", || {
+                    let (new, tasks) = (machine.containers("exporter"), machine.sh("gossipctl service ps exporter"));
+                    assert!(!tasks.contains("failed"), "{tasks}");
+                    if new.len() == 1 && new != old { Ok(()) } else { Err(tasks) }
+                });
+            }
+
+            wait_for_replicas(&machine.swarm, "exporter", "1/1");
+            let old = machine.containers("exporter");
+            machine.engine.run("run --detach --stop-signal KILL --network host small httpd -f -p 9101");
+            machine.wait_for_text("ss -Hltn", ":9101");
+            machine.swarm.docker("service update --detach --publish-add mode=host,published=9101,target=9101 exporter");
+            machine.wait_for_text(
+                "gossipctl service ps exporter",
+                "port 9101/tcp of this node is used by another process",
+            );
+            assert_eq!(machine.containers("exporter"), old);
+        },
+    );
 }

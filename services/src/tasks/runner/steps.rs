@@ -21,6 +21,7 @@ use crate::engine::Unanswered;
 use crate::engine::api::Engine;
 use crate::engine::containers::Listed;
 use crate::model::document::Document;
+use crate::model::net::PublishedPort;
 use crate::model::protocol::Rules;
 use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
@@ -388,6 +389,8 @@ struct Needs {
     place: Place,
     document: Arc<Document>,
     files: Result<TaskFiles, String>,
+    /// The host ports on which no process may listen. The old task of the service frees its ports when it stops.
+    free_ports: BTreeSet<PublishedPort>,
 }
 
 impl Needs {
@@ -398,6 +401,7 @@ impl Needs {
             place: place(own, id, document)?,
             document: Arc::clone(document),
             files: files.map_err(|error| format!("{error:#}")),
+            free_ports: &document.spec.host_ports() - &own.own_listeners(&document.id),
         })
     }
 
@@ -416,7 +420,7 @@ impl Needs {
         task.ensure_image(&self.document.spec.image).await?;
         let expanded = Expanded::of(&self.document.content, &self.place.names).map_err(anyhow::Error::msg)?;
         let files = self.files.clone().map_err(anyhow::Error::msg)?;
-        check_listeners(&*task.access.engine, &self.document.spec).await?;
+        check_listeners(&*task.access.engine, &self.free_ports).await?;
         let files = files.read(&task.access.blobs, &expanded.spec, &self.place.names).await?;
         Ok((expanded, files))
     }
@@ -455,9 +459,9 @@ fn check_tasks_with_ports(own: &OwnTasks, document: &Document) -> Result<()> {
 }
 
 /// Nor does a task take the port of another program.
-async fn check_listeners(engine: &dyn Engine, spec: &ServiceSpec) -> Result<()> {
-    if spec.has_host_port()
-        && let Some((protocol, number)) = engine.listening_ports().await.intersection(&spec.host_ports()).next()
+async fn check_listeners(engine: &dyn Engine, ports: &BTreeSet<PublishedPort>) -> Result<()> {
+    if !ports.is_empty()
+        && let Some((protocol, number)) = engine.listening_ports().await.intersection(ports).next()
     {
         bail!("port {number}/{protocol} of this node is used by another process");
     }
