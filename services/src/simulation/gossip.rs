@@ -15,7 +15,7 @@ use gossipd::api::{
     RegisterChange, RegisterRequest, RegistersRequest, SelfInfo, SpecEntry,
 };
 use gossipd::client::{ClientError, ResyncReason, Standing, Update};
-use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
+use gossipd::record::network::{EndpointId, EndpointState, NetworkId, PORTS_MAX};
 use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd_core::reserved::{AgentRequest, GATEWAY, STORAGE_KEY, TASK_LABEL, WORKER};
 use serde_json::json;
@@ -492,6 +492,9 @@ impl Daemon for Socket {
 
     fn write_endpoints(&self, request: EndpointsRequest, wait: Option<Duration>) -> Answer<'_, Vec<NodeId>> {
         Box::pin(async move {
+            if request.set.iter().any(|endpoint| endpoint.ports.len() > PORTS_MAX) {
+                return Err(ProblemKind::Conflict.problem("too many published ports").into());
+            }
             let version =
                 self.ask(|daemon| daemon.check_disk().map(|()| daemon.write(request.set, &request.remove))).await?;
             let has_it = |other: &Gossipd| other.known.tables[self.machine].version >= version;

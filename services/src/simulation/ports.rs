@@ -7,6 +7,7 @@ use super::engine::LOCAL_IMAGE;
 use super::life::Fault;
 use super::operator::{Operator, VOLUME, spec};
 use super::story::{tell, wait};
+use crate::cluster::documents::Change;
 use crate::cluster::index::Group;
 use crate::docker_api::http::Request;
 
@@ -224,5 +225,36 @@ fn chosen_port_is_not_the_port_of_an_old_task() {
         wait(3).await;
         assert_eq!((published(world, "canary"), published(world, "canary2").len()), (favourite.clone(), 1));
         assert_ne!(published(world, "canary2"), favourite);
+    });
+}
+
+#[test]
+fn too_many_ports_are_refused_and_a_stored_spec_with_them_is_a_finding_and_takes_updates() {
+    tell([2, 1], async |world, first| {
+        let service = |image, count: u16| publishing("canary", image, (0..count).map(|n| (20_000 + n, 80)), "ingress");
+        let is_refused = async || {
+            let refusal = first.deploy(&service("life:1", 257)).await.unwrap_err();
+            refusal.contains("257") && refusal.contains("256") && refusal.contains("--network host")
+        };
+        assert!(is_refused().await);
+        first.deploy(&service("life:1", 256)).await.unwrap();
+        assert!(is_refused().await);
+
+        let writes = &first.api.writes;
+        let (writer, services) = (writes.writer().await.unwrap(), writes.tables.snapshot().services.only("canary"));
+        let (stored, large) = (writes.service("canary").unwrap(), service("life:2", 257));
+        services.write(&writer, ("canary", &stored.id), (&large, stored.index), Change::new(1)).await.unwrap();
+        drop(writer);
+        let finding = || world.finding_with(1, "service canary publishes");
+        for count in [258, 256] {
+            wait(7).await;
+            assert!(finding().unwrap().1.contains("--publish-rm"));
+            let image = format!("life:{count}");
+            first.deploy(&publishing("canary", &image, (0..count).map(|n| (20_000 + n, 80)), "ingress")).await.unwrap();
+            wait(7).await;
+            assert_eq!(first.inspect("canary").await["UpdateStatus"]["State"], "completed");
+            assert_eq!(published(world, "canary").len(), 256);
+        }
+        assert_eq!(finding(), None);
     });
 }

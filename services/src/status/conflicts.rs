@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gossipd::api::{Member, PUBLISH_ADDRESS_LABEL};
 use gossipd::record::Status;
+use gossipd::record::network::PORTS_MAX;
 use tokio::time::sleep;
 
 use crate::cluster::conflicts::LostPort;
@@ -38,6 +39,7 @@ pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(of_full_disks(tables));
     agents
         .chain(tables.services.all().filter_map(|service| of_spec(service)))
+        .chain(tables.services.all().filter_map(|service| of_port_count(service)))
         .chain(ports)
         .chain(networks)
         .chain(files)
@@ -54,6 +56,18 @@ fn of_spec(service: &Document) -> Option<Problem> {
             "on a manager, correct the spec with 'docker service update {name}'; or remove the service with 'docker service rm {name}'"
         ),
     ))
+}
+
+/// gossipd 0.8.0 has accepted such a spec.
+fn of_port_count(service: &Document) -> Option<Problem> {
+    let (name, count) = (&service.name, service.spec.ports.len());
+    (count > PORTS_MAX).then(|| {
+        Problem::new(
+            Kind::Conflicts,
+            format!("service {name} publishes {count} ports, and only the first {PORTS_MAX} lead to its tasks"),
+            format!("on a manager, remove ports with 'docker service update --publish-rm PORT {name}'; or create the service with --network host, and without --publish"),
+        )
+    })
 }
 
 /// The host names of some members, as a list for people. None: there is no such member.

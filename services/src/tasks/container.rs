@@ -26,7 +26,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use gossipd::api::{BOOT_LABEL, EndpointSpec, EndpointsRequest, Port, STAYS_LABEL, Service as ServiceName, boot_id};
 use gossipd::record::NodeId;
-use gossipd::record::network::{EndpointState, Protocol};
+use gossipd::record::network::{EndpointState, PORTS_MAX, Protocol};
 use gossipd_core::reserved::{CONFIGS_LABEL, TASK_LABEL};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -148,9 +148,11 @@ impl TaskContainer {
         &self,
         address: Option<IpAddr>,
         is_enabled: bool,
-        ports: Vec<Port>,
+        mut ports: Vec<Port>,
         wait: Option<Duration>,
     ) -> Result<Vec<NodeId>> {
+        // gossipd 0.8.0 has accepted specs with more. They have a finding.
+        ports.truncate(PORTS_MAX);
         // As a task that stops.
         let is_withdrawn = is_enabled && self.access.tables.snapshot().is_shutting_down();
         let (address, is_enabled) = if is_withdrawn { (None, false) } else { (address, is_enabled) };

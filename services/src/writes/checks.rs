@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use gossipd::api::{PUBLISH_ADDRESS_LABEL, check_publish_agents};
-use gossipd::record::network::{Protocol, PublishMode};
+use gossipd::record::network::{PORTS_MAX, Protocol, PublishMode};
 use serde_json::Value;
 
 use super::{Cause, Refused};
@@ -138,6 +138,7 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     problem.map_or_else(|| check_service(&content, &present), Err).map_err(|message| Cause::Invalid.refuse(message))?;
     check_references(tables, &spec, before)?;
     check_published(&spec, before)?;
+    check_port_count(&spec, before)?;
     check_targets(&spec, before)?;
     check_publish_address(&spec, before)?;
 
@@ -286,6 +287,17 @@ fn check_published(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refus
     let (wanted, before) = (published(spec), published(before));
     let Some((_, port)) = wanted.difference(&before).find(|port| RESERVED.contains(port)) else { return Ok(()) };
     Err(Cause::Invalid.refuse(format!("port {port} is reserved for SSH or gossipd: publish another port")))
+}
+
+/// Refuses more ports than an endpoint has. `before`: the spec that this one replaces; if it has too many, it still takes updates.
+fn check_port_count(spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
+    let count = spec.ports.len();
+    if count > PORTS_MAX && before.ports.len() <= PORTS_MAX {
+        return Err(Cause::Invalid.refuse(format!(
+            "the service publishes {count} ports, and the limit is {PORTS_MAX}: publish fewer, or use --network host without --publish"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses a published port that leads to two ports of a task. `before`: the spec that this one replaces; it may keep such a port.
