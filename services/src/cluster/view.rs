@@ -98,6 +98,8 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     // Only an agent that runs ends what it has announced.
     let is_heard = |node: &NodeId| nodes.get(node).is_some_and(|node| node.is_worker && node.down_since_ms.is_none());
     let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
+    let late = heard.clone().filter(|(_, announcement)| !announcement.unlisted.is_empty());
+    let unlisted = late.map(|(node, announcement)| (*node, announcement.unlisted.clone())).collect();
     ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
     let writers = tables.tasks().writers();
     // A service that this version cannot read exists all the same.
@@ -115,6 +117,7 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
         machines: tables.volumes.machines.clone(),
         users: users.filter_map(user).collect(),
         ending,
+        unlisted,
         removed,
         informed_since_ms: 0,
         outdated_agents: tables.outdated_agents(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
@@ -21,7 +22,7 @@ use crate::host::{Pending, listeners};
 use crate::model::json::{field, list, text};
 use crate::model::net::{PublishedPort, Subnet};
 use crate::model::resources::Offer;
-use crate::model::volumes::inventory::{Found, Inventory, Questions};
+use crate::model::volumes::inventory::{Found, Inventory, Known, Questions};
 
 /// A disk with less room is full.
 const FREE_BYTES_MIN: u64 = 256 << 10;
@@ -65,6 +66,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// All named volumes.
     fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>>;
+
+    /// The local volumes that are not known, or have got files, without a question to any plugin. None: the agent cannot tell.
+    fn unlisted_volumes(&self, known: Arc<Known>) -> Pending<'_, Option<BTreeSet<String>>>;
 
     /// None: the engine has no volume of that name.
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>>;
@@ -205,6 +209,10 @@ impl Engine for Docker {
 
     fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>> {
         Box::pin(self.inventory(questions))
+    }
+
+    fn unlisted_volumes(&self, known: Arc<Known>) -> Pending<'_, Option<BTreeSet<String>>> {
+        Box::pin(self.look_into_folder(known))
     }
 
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>> {

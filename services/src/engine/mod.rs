@@ -94,6 +94,8 @@ pub(crate) struct Docker {
     happened: Arc<Happened>,
     fetched: Fetched,
     bare: bare::InUse,
+    /// The folder of the volumes at the last list.
+    last_folder: Arc<Mutex<Option<PathBuf>>>,
     activation: Arc<std::sync::Mutex<Activation>>,
 }
 
@@ -107,6 +109,7 @@ impl Docker {
             happened: Arc::default(),
             fetched: Fetched::default(),
             bare: bare::InUse::default(),
+            last_folder: Arc::default(),
             activation: Arc::default(),
         }
     }

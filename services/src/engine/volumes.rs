@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result, ensure};
@@ -16,13 +17,13 @@ use tokio::task::spawn_blocking;
 
 use super::exports::Driver;
 use super::mounts::Mounts;
-use super::roots::Roots;
+use super::roots::{Roots, has_files};
 use super::{Docker, escape, pins, typed};
 use crate::host::files::write_file;
 use crate::model::crypto::random;
 use crate::model::json::{field, list, text};
 use crate::model::service::is_bind;
-use crate::model::volumes::inventory::{Found, Inventory, Listed, Mark, Questions};
+use crate::model::volumes::inventory::{Found, Inventory, Known, Listed, Mark, Questions};
 use crate::model::volumes::root::Root;
 
 const MARK: &str = ".gossipd-mark";
@@ -144,6 +145,20 @@ fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Resu
     Ok(Inventory { folder: mark, volumes, unlisted, devices, roots, mounts: mounts.ids().collect() })
 }
 
+/// The volumes in a folder that are not known, or have got files. Only plain volumes count as empty, so no file server is asked.
+fn unlisted(folder: &Path, known: &Known) -> io::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let is_news = |name: &String| match known.get(name) {
+            Some(is_empty) => *is_empty && has_files(&entry.path().join("_data")),
+            None => !is_anonymous(name) && entry.file_type().is_ok_and(|kind| kind.is_dir()),
+        };
+        names.extend(entry.file_name().into_string().ok().filter(is_news));
+    }
+    Ok(names)
+}
+
 impl Docker {
     /// See [`Engine::volumes`](super::api::Engine::volumes).
     pub(super) async fn inventory(&self, questions: Questions) -> Result<Inventory> {
@@ -152,7 +167,19 @@ impl Docker {
             Some(folder) => folder.to_owned(),
             None => self.volumes_folder().await?,
         };
+        *self.last_folder.lock().await = Some(folder.clone());
         spawn_blocking(move || survey(&folder, &volumes, &questions)).await?
+    }
+
+    /// See [`Engine::unlisted_volumes`](super::api::Engine::unlisted_volumes).
+    pub(super) async fn look_into_folder(&self, known: Arc<Known>) -> Option<BTreeSet<String>> {
+        let last = self.last_folder.lock().await.clone();
+        let folder = match last {
+            Some(folder) => folder,
+            None => self.volumes_folder().await.ok()?,
+        };
+        *self.last_folder.lock().await = Some(folder.clone());
+        spawn_blocking(move || unlisted(&folder, &known).ok()).await.ok()?
     }
 
     /// See [`Engine::find_volume`](super::api::Engine::find_volume).
@@ -263,6 +290,21 @@ mod tests {
         engine_starts();
         assert_eq!(mark(&second).unwrap(), marked);
         assert!(marked != 0 && ![0, marked].contains(&mark(&first).unwrap()));
+    }
+
+    #[test]
+    fn folder_tells_which_named_volumes_are_new_or_have_got_files() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(ENGINE_FILE), "").unwrap();
+        let anonymous = "a".repeat(64);
+        for (name, file) in
+            [("new", None), ("empty", None), ("filled", Some("rows")), ("full", Some("rows")), (&anonymous, None)]
+        {
+            create(dir.path(), name, file);
+        }
+        let known =
+            [("empty", true), ("filled", true), ("full", false)].map(|(name, is_empty)| (name.to_owned(), is_empty));
+        assert_eq!(Vec::from_iter(unlisted(dir.path(), &known.into()).unwrap()), ["filled", "new"]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::homes::remarks::{Remark, SlotRemark};
 use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::{Delay, Obstacle};
 use crate::model::problem::{Kind, Problem, printable};
+use crate::model::volumes::announcement::UNLISTED_WAIT;
 use crate::model::volumes::disks::Absence;
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::machine::Volume;
@@ -260,6 +261,18 @@ impl Advice<'_> {
                         named.join(", ")
                     ),
                     format!("add or activate a node. To start on that data: '{choose}'"),
+                )
+            }
+            Wait::Unlisted((node, volume)) => {
+                let (name, choose) = (machines.name(*node), self.choose(NODE, std::slice::from_ref(volume)));
+                let seconds = UNLISTED_WAIT.as_secs();
+                problem(
+                    format!(
+                        "waits up to {seconds} s for {name}, which may have volume {volume}: its Docker Engine is late with the list of its volumes"
+                    ),
+                    format!(
+                        "start or remove the volume plugin that does not answer on {name}. To start at once, create the volume on another machine, and run '{choose}'"
+                    ),
                 )
             }
             Wait::Reader { writer, volume, label, why } => self.of_reader(writer, volume, label, *why),

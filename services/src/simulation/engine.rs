@@ -27,7 +27,7 @@ use crate::model::network::DOCKER_NETWORK;
 use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
-use crate::model::volumes::inventory::{Found, Inventory, Questions};
+use crate::model::volumes::inventory::{Found, Inventory, Known, Questions};
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
 const FLUSH: Duration = Duration::from_secs(2);
@@ -137,6 +137,8 @@ pub(super) struct Dockerd {
     pub(super) has_closed_ports: bool,
     /// The engine lists no volumes.
     pub(super) has_broken_plugin: bool,
+    /// How long the engine calls a dead plugin for each list of volumes.
+    pub(super) list_delay: Duration,
     /// The image and the slot of each task of a job that has done its work.
     pub(super) done: Vec<(String, u32)>,
     /// The runs that have done their work, and those whose programs have failed.
@@ -381,10 +383,28 @@ impl Engine for Socket {
     }
 
     fn volumes(&self, questions: Questions) -> Pending<'_, Result<Inventory>> {
-        self.ask(move |engine| {
+        let delay = self.with(|engine| engine.list_delay);
+        let listed = self.ask(move |engine| {
             anyhow::ensure!(!engine.has_broken_plugin, "a volume plugin does not answer");
             Ok(engine.disk.inventory(&questions))
+        });
+        Box::pin(async move {
+            let listed = listed.await;
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            listed
         })
+    }
+
+    fn unlisted_volumes(&self, known: Arc<Known>) -> Pending<'_, Option<BTreeSet<String>>> {
+        let names = self.with(|engine| {
+            let local = engine.disk.volumes.iter().filter(|(_, files)| !files.is_global);
+            let new = local
+                .filter(|(name, files)| known.get(*name).is_none_or(|is_empty| *is_empty && !files.rows.is_empty()));
+            new.map(|(name, _)| name.clone()).collect()
+        });
+        Box::pin(async { Some(names) })
     }
 
     fn find_volume<'a>(&'a self, name: &'a str) -> Pending<'a, Result<Option<Found>>> {

@@ -30,6 +30,7 @@
 //! | [`containers`] | stories about one machine: records of other versions, an engine that answers in part |
 //! | [`passes`] | how often agents plan; rule 13 |
 //! | [`costs`] | the work that one spec, record or announcement can cause |
+//! | [`late_lists`] | engines that are late with the list of their volumes |
 //! | [`machines`] | machines with lasting defects |
 //! | [`gossip`], [`engine`] | the stand-ins for gossipd and for the Docker Engine |
 //!
@@ -72,6 +73,7 @@ mod gossip;
 mod history;
 mod homes;
 mod jobs;
+mod late_lists;
 mod life;
 mod machines;
 mod meetings;

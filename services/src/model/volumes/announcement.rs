@@ -7,7 +7,8 @@
 //! Agents of 0.3.0 ignore these endpoints. A new field needs a default.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use gossipd::api::{Endpoint, EndpointSpec};
@@ -31,6 +32,11 @@ const FRAME_BYTES: usize = 25;
 /// The absent machines that a reader takes from one announcement, at most: those with the latest changes.
 const ABSENT_MAX: usize = 256;
 
+/// The [unlisted](Announcement::unlisted) volumes of an announcement, at most.
+pub(crate) const UNLISTED_MAX: usize = 1_000;
+/// How long each of them is announced, at most. A list that never comes must not hold up a database for ever.
+pub(crate) const UNLISTED_WAIT: Duration = Duration::from_secs(60);
+
 /// A task of a node that has left or was removed. Its container may still write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ending {
@@ -53,6 +59,9 @@ pub(crate) struct Announcement {
     pub(crate) ending: Vec<Ending>,
     #[serde(skip_serializing_if = "Hearsay::is_empty")]
     pub(crate) hearsay: Hearsay,
+    /// Volumes that may have data, and that `machine` lacks or has as empty, as the engine is late with its list. gossipd 0.8.0 ignores them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unlisted: BTreeSet<String>,
 }
 
 /// What an agent knows of the past, and others may not.
@@ -173,7 +182,8 @@ mod tests {
         let with_hearsay = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"hearsay":{"failed":{"bj8muio9ov1wkkxg7ts1lqozc":3},"pasts":{"s1":{"version":7,"cut":0,"runs":"-c"}}}}"#;
         let with_stamp = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older"},"given_up":5,"left":6,"root_stamp":{"id":1,"count":5,"mount":2},"doubt":"empty"}}}}"#;
         let with_disks = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older","is_unmounted":true,"left_ms":4},"disks":{"folder":{"path":"/mnt/data","disk":{"point":"/mnt","source":"/dev/sdb","id":"b","mount":2,"has_engine":true},"had_files":true},"others":[{"id":"a","left_ms":4},{"id":"c"}],"replaced":{"point":"/","source":"/dev/sda","id":"a","mount":1}}}}}}"#;
-        for text in [text, with_facts, with_hearsay, with_stamp, with_disks] {
+        let with_unlisted = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"unlisted":["data"]}"#;
+        for text in [text, with_facts, with_hearsay, with_stamp, with_disks, with_unlisted] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
             assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }

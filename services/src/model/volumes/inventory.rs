@@ -18,6 +18,9 @@ pub(crate) struct Questions {
     pub(crate) devices: BTreeSet<String>,
 }
 
+/// The volumes that the agent knows, and whether it takes each for empty.
+pub(crate) type Known = BTreeMap<String, bool>;
+
 /// A volume in the engine's list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Listed {

@@ -61,6 +61,12 @@ impl<'a> Search<'a> {
         sources.iter().map(|source| self.name(source, slot, node)).collect()
     }
 
+    /// A volume of a slot that an engine has, and has not listed yet.
+    fn unlisted_copy(&self, source: &str, slot: u32) -> Option<Place> {
+        let mut late = self.view.storage.unlisted.iter();
+        late.find_map(|(node, names)| Some(self.place(source, slot, *node)).filter(|(_, name)| names.contains(name)))
+    }
+
     fn needs(&self, ledgers: &[Ledger<'a>], slot: u32) -> Result<Needs<'a>, Wait> {
         let mut all: Vec<_> = ledgers.iter().map(|ledger| (ledger.source, self.need(ledger, slot))).collect();
         // Homes come first, so that the advice brings the other volumes to a home, and not to a dead machine.
@@ -68,6 +74,12 @@ impl<'a> Search<'a> {
         let mut needs = Needs::default();
         for (source, need) in all {
             needs.has_own |= matches!(need, Need::Own(_));
+            // Rule 2: the task would start empty beside a backup that was restored a moment ago.
+            if !matches!(need, Need::Own(_))
+                && let Some(copy) = self.unlisted_copy(source, slot)
+            {
+                return Err(Wait::Unlisted(copy));
+            }
             let (nodes, choices) = match need {
                 Need::Waits(wait) => return Err(wait),
                 Need::New(nodes) => {

@@ -52,6 +52,8 @@ pub(crate) struct Storage {
     pub(crate) users: Vec<User>,
     /// See [`departures`](crate::planner::departures).
     pub(crate) ending: Vec<Ending>,
+    /// The [unlisted volumes](crate::model::volumes::announcement::Announcement::unlisted) of the nodes that have any.
+    pub(crate) unlisted: BTreeMap<NodeId, BTreeSet<String>>,
     /// The ids of services that are gone, and whose tasks may still write.
     pub(crate) removed: BTreeSet<String>,
     /// Since when this node has heard the others without a pause.
@@ -193,6 +195,8 @@ pub(crate) enum Wait {
     Occupied(Vec<Place>),
     /// The task reads a volume that this service writes. `label`: see [`Volumes::label_without`].
     Reader { writer: String, volume: String, label: String, why: Unread },
+    /// The slot has no home, and this [unlisted](Storage::unlisted) volume may have its data.
+    Unlisted(Place),
     /// The slot has no home, and these nodes have [outdated agents](Storage::outdated_agents).
     Upgrade(Vec<String>),
 }

@@ -123,6 +123,7 @@ impl Facts {
             "drained" => node.availability = Availability::Drain,
             "paused" => node.availability = Availability::Pause,
             "outdated" => self.storage.outdated_agents.push(letters([&id])),
+            "late" => _ = self.storage.unlisted.insert(id, ["data".to_owned()].into()),
             "silent" => node.is_worker = false,
             "removed" => _ = self.nodes.remove(&id),
             "rejoined" => self.announced.get_mut(&id).unwrap()["former"] = json!([ids("z").next()]),
@@ -191,6 +192,7 @@ fn describe(home: &Home) -> String {
         Home::Waits(Wait::Moved((node, _))) => format!("moved from {}", letters([node])),
         Home::Waits(Wait::Unclear(copies)) => format!("unclear {}", places(copies)),
         Home::Waits(Wait::Occupied(copies)) => format!("occupied {}", places(copies)),
+        Home::Waits(Wait::Unlisted((node, _))) => format!("unlisted {}", letters([node])),
         Home::Waits(Wait::Upgrade(nodes)) => format!("upgrade {}", nodes.concat()),
         Home::Waits(Wait::Reader { why, .. }) => match why {
             Unread::Unplaced => "unread".to_owned(),

@@ -13,6 +13,7 @@
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
 //! | [`holds`] | none: it prepares and stops the tasks whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
+//! | [`late_list`] | whether that list is late, and which volumes it may lack |
 //! | [`empty_homes`] | when empty homes are searched for files |
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`facts`] | none: it tells the planner what only this node knows |
@@ -79,6 +80,7 @@ mod empty_homes;
 mod facts;
 mod holds;
 mod known_tasks;
+mod late_list;
 mod listing;
 mod memory;
 mod own_tasks;
@@ -458,6 +460,7 @@ impl Runner {
             Done::Listed { asked, containers } => self.containers.listed(&mut self.own, asked, containers).await,
             Done::Vanished { containers } => containers::withdraw_vanished(&mut self.own, &containers).await,
             Done::ListedVolumes { asked, volumes } => self.volumes.listed(&self.own, &self.steps, asked, volumes),
+            Done::Unlisted { volumes } => self.volumes.found_unlisted(volumes),
             Done::Opened { id } => self.own.set_open(&id),
             Done::AtHome { volume, root } => self.volumes.start_on(&volume, &root),
             Done::Filled { volumes } => self.volumes.filled(&volumes),

@@ -1,7 +1,7 @@
 //! The volumes of this machine: what its engine lists, and which slots use them. The other nodes learn that from an
 //! [announcement](crate::model::volumes::announcement), and the next process from the [agent's disk](crate::tasks::volumes_file).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::decisions::News;
 use super::empty_homes::EmptyHomes;
+use super::late_list::LateList;
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};
 use super::survey::Survey;
@@ -28,6 +29,7 @@ use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
 use crate::model::volumes::move_seal::MoveSeal;
 use crate::model::volumes::root::Root;
+use crate::model::volumes::state::OnDisk;
 use crate::planner::advice;
 use crate::tasks::volumes_file::Memory;
 
@@ -35,6 +37,9 @@ use crate::tasks::volumes_file::Memory;
 const RETRY: Duration = Duration::from_secs(1);
 /// Nodes for whose removal an announcement has a warning, at most.
 const WARNINGS_MAX: usize = 12;
+
+/// The announcement, and the labels with the warnings of `gossipctl node rm`.
+type Told = (Announcement, BTreeMap<String, String>);
 
 #[derive(Debug, Default)]
 pub(super) struct OwnVolumes {
@@ -45,13 +50,14 @@ pub(super) struct OwnVolumes {
     /// The same, as it was when it got its version.
     versioned: Machine,
     survey: Survey,
+    late_list: LateList,
     empty_homes: EmptyHomes,
     /// The engine has listed its volumes to this process.
     is_listed: bool,
     /// The volumes of tasks that have begun since the last list, by task.
     mounted: BTreeMap<String, Vec<String>>,
-    /// What gossipd has: the announcement, and the warnings for the removal of nodes.
-    published: Option<(Announcement, BTreeMap<String, String>)>,
+    /// What gossipd has.
+    published: Option<Told>,
     /// What the file has.
     stored: Option<Memory>,
     /// Why the file could not be written, and when.
@@ -104,7 +110,7 @@ impl OwnVolumes {
 
     /// Whether the other nodes have been told the volumes of this machine.
     pub(super) const fn is_published(&self) -> bool {
-        self.published.is_some()
+        self.is_listed && self.published.is_some()
     }
 
     /// Whether the planner sees the volumes of this machine as they are.
@@ -124,7 +130,10 @@ impl OwnVolumes {
         let Some(me) = own.me() else { return };
         if let Some(questions) = self.survey.due(&own.access.tables.snapshot(), me, &self.machine) {
             own.access.engine.happened().take_removed_volumes().iter().for_each(|name| self.machine.remove(name));
-            steps.list_volumes(questions);
+            let known =
+                self.machine.volumes.iter().map(|(name, volume)| (name.clone(), volume.on_disk() == OnDisk::Empty));
+            steps.list_volumes(questions, known.collect());
+            self.late_list.asked();
         }
         let homes = self.empty_homes.due(&self.machine);
         if !homes.is_empty() {
@@ -159,8 +168,11 @@ impl OwnVolumes {
             self.machine.folder = inventory.folder;
         }
         self.machine.set_listed(&inventory, is_coming, now_unix_ms());
-        self.survey.answered(self.mounted.is_empty());
-        self.is_listed = true;
+        self.late_list.listed(asked, &self.machine);
+        self.survey.answered(self.mounted.is_empty() && self.late_list.announced().is_empty());
+        if !std::mem::replace(&mut self.is_listed, true) {
+            self.published = None;
+        }
         // A move would take the removal for a change.
         if own.access.local.holds.all().is_empty() {
             for (name, root) in inventory.roots.iter().filter(|(_, root)| root.stamp.is_some()) {
@@ -173,6 +185,11 @@ impl OwnVolumes {
                 }
             }
         }
+    }
+
+    /// Takes the volumes that a late list may bring.
+    pub(super) fn found_unlisted(&mut self, names: BTreeSet<String>) {
+        self.late_list.found(names, &self.machine);
     }
 
     /// Takes the result of a look into the empty homes.
@@ -224,15 +241,17 @@ impl OwnVolumes {
     /// # Errors
     /// gossipd has not taken the announcement.
     pub(super) async fn publish(&mut self, own: &OwnTasks, news: News) -> Result<()> {
-        let Some((cluster, me)) = self.member.filter(|_| self.is_listed) else { return Ok(()) };
+        let Some((cluster, me)) = self.member else { return Ok(()) };
         let (told, before) = {
             let tables = own.access.tables.snapshot();
-            self.describe(own, &tables, me);
-            let told = self.announcement(&tables, me, news);
-            self.store(&tables, cluster, me);
-            if self.published.as_ref() == Some(&told) {
-                return Ok(());
-            }
+            let told = if self.is_listed {
+                self.describe(own, &tables, me);
+                self.store(&tables, cluster, me);
+                Some(self.announcement(&tables, me, news))
+            } else {
+                self.amended_announcement(&tables, me, news)
+            };
+            let Some(told) = told.filter(|told| self.published.as_ref() != Some(told)) else { return Ok(()) };
             (told, pages(&tables.network, me).into_iter().map(|(number, page)| (number, page.id)).collect::<Vec<_>>())
         };
         let set = told.0.endpoints();
@@ -273,20 +292,22 @@ impl OwnVolumes {
         }
     }
 
-    /// The announcement, and the labels with the warnings of `gossipctl node rm`.
-    fn announcement(
-        &self,
-        tables: &Tables,
-        me: NodeId,
-        News { ending, hearsay }: News,
-    ) -> (Announcement, BTreeMap<String, String>) {
+    fn announcement(&self, tables: &Tables, me: NodeId, News { ending, hearsay }: News) -> Told {
         let machines = &tables.volumes.machines;
         let absent = machines.absent(|node| Presence::of(&tables.members, node));
         let listed = std::iter::once(&me).chain(absent.keys()).filter(|node| tables.members.get(**node).is_some());
         let warning =
             |node: &NodeId| Some((format!("{REMOVAL_LABEL_PREFIX}{node}"), advice::of_removal(machines, *node)?));
         let warnings = listed.filter_map(warning).take(WARNINGS_MAX).collect();
-        (Announcement { machine: self.machine.clone(), absent, ending, hearsay }, warnings)
+        let unlisted = self.late_list.announced();
+        (Announcement { machine: self.machine.clone(), absent, ending, hearsay, unlisted }, warnings)
+    }
+
+    /// Until the first list, the announcement of the last process stays. Returns it with the present unlisted volumes, if they differ.
+    fn amended_announcement(&self, tables: &Tables, me: NodeId, news: News) -> Option<Told> {
+        let unlisted = self.late_list.announced();
+        let last = tables.volumes.announcements.get(&me).filter(|last| last.unlisted != unlisted)?;
+        Some((Announcement { unlisted, ..last.clone() }, self.announcement(tables, me, news).1))
     }
 
     fn store(&mut self, tables: &Tables, cluster: ClusterId, node: NodeId) {
@@ -310,7 +331,8 @@ impl OwnVolumes {
     }
 
     /// What keeps this node from telling or remembering volumes. `has_engine`: its engine lists containers.
-    pub(super) fn problem(&self, has_engine: bool) -> Option<Problem> {
+    pub(super) fn problem(&mut self, has_engine: bool) -> Option<Problem> {
+        let late = self.late_list.problem(has_engine);
         let list = self.list_error.as_ref().filter(|_| has_engine && !self.is_listed);
         let list = list.map(|error| (error, "repair the Docker Engine, or its volume plugins"));
         if let Some((error, remedy)) =
@@ -322,7 +344,7 @@ impl OwnVolumes {
                 remedy,
             ));
         }
-        let (error, _) = self.store_error.as_ref()?;
+        let Some((error, _)) = &self.store_error else { return late };
         let what = format!("after a restart, this node may not know which machines have volumes: {error}");
         Some(Problem::new(Kind::Volumes, what, "make room on that disk, or repair it"))
     }

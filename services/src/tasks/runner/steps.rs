@@ -26,7 +26,7 @@ use crate::model::protocol::Rules;
 use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
 use crate::model::template::Expanded;
-use crate::model::volumes::inventory::{Inventory, Questions};
+use crate::model::volumes::inventory::{Inventory, Known, Questions};
 use crate::model::volumes::root::Root;
 use crate::tasks::access::{Access, Deferred, Interrupted};
 use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
@@ -40,6 +40,10 @@ use crate::writes::Writes;
 pub(super) const ENGINE_GRACE: Duration = Duration::from_secs(10);
 /// Interval of looking for the processes of containers while the Docker Engine does not list them.
 const PROCESSES_INTERVAL: Duration = Duration::from_millis(400);
+/// Interval of looking into the engine's folder of volumes while it does not list them. A script creates its database right after the restore.
+const FOLDER_INTERVAL: Duration = Duration::from_millis(200);
+/// How long such a look may hold up the list.
+const FOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one round of probes of a task's ports may take. Each poll starts a round.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a rollback that was not written.
@@ -85,6 +89,8 @@ pub(super) enum Done {
     Vanished { containers: BTreeSet<String> },
     /// The engine's list of its volumes.
     ListedVolumes { asked: Instant, volumes: Result<Inventory> },
+    /// See [`Engine::unlisted_volumes`]. The list goes on.
+    Unlisted { volumes: BTreeSet<String> },
 }
 
 /// What the start of a task has to check about its data.
@@ -308,10 +314,25 @@ impl Steps {
         });
     }
 
-    /// Asks for all volumes.
-    pub(super) fn list_volumes(&self, questions: Questions) {
-        let (engine, asked) = (Arc::clone(&self.access.engine), Instant::now());
-        self.spawn(async move { Some(Done::ListedVolumes { asked, volumes: engine.volumes(questions).await }) });
+    /// Asks for all volumes. As long as there is no list, the engine's folder tells what differs from the `known` volumes.
+    pub(super) fn list_volumes(&self, questions: Questions, known: Known) {
+        let (engine, results, asked) = (Arc::clone(&self.access.engine), self.results.clone(), Instant::now());
+        self.spawn(async move {
+            let (mut listing, known, mut told) = (engine.volumes(questions), Arc::new(known), None);
+            loop {
+                let listed = timeout(FOLDER_INTERVAL, &mut listing).await.ok();
+                if !matches!(listed, Some(Ok(_)))
+                    && let Ok(Some(volumes)) =
+                        timeout(FOLDER_TIMEOUT, engine.unlisted_volumes(Arc::clone(&known))).await
+                    && told.replace(volumes.clone()) != told
+                {
+                    let _ = results.send(Done::Unlisted { volumes }).await;
+                }
+                if let Some(volumes) = listed {
+                    return Some(Done::ListedVolumes { asked, volumes });
+                }
+            }
+        });
     }
 
     /// Asks for the containers of all tasks. As long as there is no list, the kernel tells which of the `serving` containers have ended:
