@@ -35,6 +35,7 @@ fn package_installs_upgrades_and_removes_cleanly() {
          done"
     );
     host.sh(&cover).unwrap();
+    host.sh(&format!("dpkg-deb --field {shown}/package.deb Depends | grep 'nftables (>= 0.9.9)'")).unwrap();
     // gossipd is another package.
     host.sh(&format!("dpkg --force-depends --install {shown}/package.deb")).unwrap();
     host.sh(
