@@ -122,6 +122,14 @@ fn node_returns_from_a_floating_address_to_its_own_but_not_after_a_restart() {
     wait_until_served_at("10.130.0.2");
     assert_eq!(worker.addresses(), both("10.130.0.2:7946"));
 
+    // The same at a boot, if the lease comes after the floating address.
+    worker.node.terminate();
+    worker.namespace.run("ip addr del 10.130.0.2/16 dev eth1");
+    worker.node.start();
+    wait_until_served_at("10.130.0.100");
+    worker.add_address("eth1", "10.130.0.2/16");
+    wait_until_served_at("10.130.0.2");
+
     // Now the machine is renumbered, and its former address floats.
     worker.namespace.run("ip addr del 10.130.0.2/16 dev eth1");
     wait_until_served_at("10.130.0.100");

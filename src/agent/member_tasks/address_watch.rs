@@ -273,7 +273,8 @@ impl AddressWatch {
         // An error is logged once, not at every check.
         let mut logged = String::new();
         let in_use = *lock(&self.addresses);
-        let mut lost = LostAddresses::new(interface_addrs());
+        let mut lost =
+            LostAddresses::at_start(&self.trust.stored().interfaces, &in_use.ips(), &interface_addrs(), Instant::now());
         self.store(&in_use).await;
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -484,8 +485,8 @@ mod tests {
     fn followed(config: &AddressConfig, steps: &str) -> String {
         let first = system(&[("eth1", "10.0.0.1")]);
         let mut now = config.resolve_among(&first).unwrap();
-        let mut lost = LostAddresses::new(first);
         let mut time = Instant::now();
+        let mut lost = LostAddresses::at_start(&first, &now.ips(), &first, time);
         let mut used = Vec::new();
         for step in steps.split(", ") {
             let pause = [("later", 86_400), ("4m", 240)].into_iter().find(|(name, _)| *name == step);
@@ -531,6 +532,20 @@ mod tests {
                 assert_eq!(followed(&config, steps), expected, "{steps} with {config:?}");
             }
         }
+    }
+
+    #[test]
+    fn start_at_another_address_opens_the_way_back_and_a_restart_at_the_same_address_does_not() {
+        let (own, floating) = (("eth1", "10.0.0.1"), ("eth1", "10.0.0.100"));
+        let (in_use, start) = ([floating.1.parse().unwrap()], Instant::now());
+        let lost = |stored: &[_], later_s| {
+            let lost = LostAddresses::at_start(&system(stored), &in_use, &system(&[floating]), start);
+            lost.addresses(start + Duration::from_secs(later_s))
+        };
+        assert_eq!(lost(&[own], 299), system(&[own]));
+        assert_eq!(lost(&[own], 300), []);
+        assert_eq!(lost(&[floating], 0), []);
+        assert_eq!(lost(&[floating, own], 0), [], "as 0.8.0 stores a move");
     }
 
     #[test]

@@ -36,9 +36,20 @@ fn is_same_place(a: &InterfaceAddr, b: &InterfaceAddr) -> bool {
 }
 
 impl LostAddresses {
-    /// `system` has the addresses of the machine.
-    pub(super) const fn new(system: Vec<InterfaceAddr>) -> Self {
-        Self { lost: Vec::new(), whole: system }
+    /// `stored` has the addresses that the node used before this start, and `system` those of the machine.
+    ///
+    /// A start at another address is a move, too: at a boot, a floating address may be there before the lease.
+    pub(super) fn at_start(
+        stored: &[InterfaceAddr],
+        in_use: &[IpAddr],
+        system: &[InterfaceAddr],
+        now: Instant,
+    ) -> Self {
+        let was_in_use = |address| stored.iter().find(|other| is_same_place(address, other)) == Some(address);
+        let is_missing = |address: &InterfaceAddr| !in_use.contains(&address.ip) && !system.contains(address);
+        let left = stored.iter().filter(|address| was_in_use(*address) && is_missing(address));
+        let lost = left.map(|address| Lost { address: address.clone(), left_at: now, borrowed_at: None });
+        Self { lost: lost.collect(), whole: system.to_vec() }
     }
 
     /// The addresses that the node goes back to.
