@@ -354,3 +354,17 @@ fn add_and_doctor_warn_of_a_server_on_loopback_until_it_listens_on_the_registere
     assert_eq!(node.ctl(&add).stderr, "");
     assert!(!node.ctl(&["doctor"]).stdout.contains("loopback-only"));
 }
+
+#[test]
+fn add_and_doctor_open_no_connection_to_a_server() {
+    let node = Node::started("a");
+    node.init();
+    for (name, ip) in [("own", node.ip), ("local", Ipv4Addr::LOCALHOST.into())] {
+        let server = TcpListener::bind((ip, 0)).unwrap();
+        let port = server.local_addr().unwrap().port().to_string();
+        assert_eq!(node.ctl(&["endpoint", "add", name, "--port", &port]).code, 0);
+        node.ctl(&["doctor"]);
+        server.set_nonblocking(true).unwrap();
+        assert_eq!(server.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "{name}");
+    }
+}
