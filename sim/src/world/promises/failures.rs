@@ -232,10 +232,16 @@ impl World {
         let cuts: Vec<_> = self.disturbances(Harm::Silence).filter_map(Disturbance::lasting_cut).collect();
         let mut others: Vec<_> =
             self.running().filter(|other| *other != observer && self.failure_of(*other).is_none()).collect();
+        // The simulator hands the packets of a liar to their receivers, past each cut.
+        let lies = |host: HostId| {
+            self.disturbances(Harm::Silence)
+                .any(|fault| fault.hits(host) && fault.to_us.is_none() && matches!(fault.fault.what, What::Lies { .. }))
+        };
         let mut audible = BTreeSet::from([observer]);
         let mut receivers = vec![observer];
         while let Some(to) = receivers.pop() {
-            let is_open = |from: &mut HostId| cuts.iter().all(|path| !path.affects(from.index(), to.index()));
+            let is_open =
+                |from: &mut HostId| lies(*from) || cuts.iter().all(|path| !path.affects(from.index(), to.index()));
             receivers.extend(others.extract_if(.., is_open).inspect(|from| _ = audible.insert(*from)));
         }
         audible
