@@ -34,47 +34,30 @@ excuses! {
     MutedProber "muted_prober": "A failed node stays suspect while the observer has fewer than two healthy peers, and another member is the muted copy of a disk.",
     Isolated "isolated": "A node that says that it is isolated, or has just said so, keeps a failed member in its list as it was.",
     StalledObserver "stalled_observer": "A node that is paused, overloaded or out of descriptors, or has just been, still lists a failed member as ready.",
-    RepeatedVerdict "repeated_verdict": "A running node stays down for 8 s longer if the same single member gives it up twice in a row.",
     SharedAddress "shared_address": "A node lists the old and the new node at one address for over 2 s while a fault keeps it from probing them.",
     AttackPassesCut "attack_passes_cut": "A node that is cut off does not say that it is isolated, because the simulator's forged packets pass each cut.",
 
     // Suspicions and isolation without a fault
     UnmeasuredDistance "unmeasured_distance": "A member that is over 100 ms away is suspect for a moment soon after its start, before its distance is measured.",
-    JoiningLosesPing "joining_loses_ping": "One lost packet makes a node suspect for a moment before its first sync has ended.",
-    HangBesideLoss "hang_beside_loss": "A process that hangs is down as soon as a silent machine, because packets are lost meanwhile.",
-    LiarEndsWindow "liar_ends_window": "A node is down before its announced restart window has ended, because a member lies.",
     IsolatedByRestarts "isolated_by_restarts": "A node says that it is isolated because the other daemons have ended after an announcement, or while it joined.",
     MissedRefusals "missed_refusals": "A node says that it is isolated because far members were killed before it had measured their distance.",
-    IsolatedByReplaced "isolated_by_replaced": "A node says that it is isolated in a cluster in which machines were replaced.",
-    IsolatedByLoss "isolated_by_loss": "A node says that it is isolated for a moment because all paths lose packets.",
 
     // Leaves, removals and retention
     GoodbyeBesideFault "goodbye_beside_fault": "A leave or an announced restart reaches no member or not all, because of a fault, a recent start or the lack of a peer.",
     LeaveWithLongMetadata "leave_with_long_metadata": "A node with over 1,000 bytes of metadata leaves, and far members list it as suspect or down for a moment.",
-    RemovedManagerRuns "removed_manager_runs": "A removed manager goes on running, as its removal may be void.",
-    ClockAge "clock_age": "A member that is down leaves the list too early or too late, because a wall clock has stepped.",
     ForgottenByOthers "forgotten_by_others": "A node that has restarted drops a member from its disk at once, because the other members have forgotten it.",
 
     // Generations
     ClockFarBehind "clock_far_behind": "A node whose clock is over 6 s behind uses a generation that its disk lacks, so its next start may repeat it.",
-    ClockStepped "clock_stepped": "A node whose clock has stepped uses a generation that its next start may repeat.",
-    YieldsToRestarted "yields_to_restarted": "Of two machines with one id, the machine that has started earlier yields, because the other machine has restarted.",
-    HeldForGeneration "held_for_generation": "A service's endpoint changes late, because its daemon waits for the disk to store a new generation.",
 
     // Starts and tables
     JoinBesideFault "join_beside_fault": "A node that has started is not joined, and lacks entries or endpoints, for up to 30 s while other members are sick.",
-    SickTableOwner "sick_table_owner": "A node is not joined for as long as a member of one of its networks is neither down nor able to give its endpoints.",
     TablesBesideFault "tables_beside_fault": "A node calls its lists complete without a member's endpoints, within 15 s of a fault anywhere in the cluster.",
-    TablesBesideLoss "tables_beside_loss": "A node calls its lists complete without a member's endpoints, in a network that loses packets.",
     OwnerWasDown "owner_was_down": "A joined node lacks the endpoints of a member that was down a moment ago.",
     TableNotSpread "table_not_spread": "A node calls its lists complete without endpoints that the node that vouched for them lacks, too.",
-    WrittenAtStop "written_at_stop": "A joined node lacks endpoints that their owner wrote just before it stopped.",
     MemberFoundLate "member_found_late": "New nodes are joined among themselves, and lack the endpoints of a member that they find later.",
     AwaitedTables "awaited_tables": "A member that has returned is ready, and gets no traffic until its new endpoints have arrived.",
     LostTablesOnFullDisk "lost_tables_on_full_disk": "Nodes keep the former endpoints of a member that has lost its tables, while its disk takes no write.",
-    LateRegistration "late_registration": "A leased endpoint appears after its program has ended, because the registration has waited for the disk.",
-    WriteOvertakesDetach "write_overtakes_detach": "A node drops an endpoint for a moment after it has confirmed `--wait`, because the owner had just detached and attached again.",
-    AddressAfterLostDisk "address_after_lost_disk": "An address goes to the later of two endpoints, because one of their nodes has lost a part of its disk.",
     ConflictsAfterDown "conflicts_after_down": "Two nodes report different address conflicts after some node was down.",
 
     // Spec entries and CA rotations
@@ -87,20 +70,15 @@ excuses! {
     UnprovenEntry "unproven_entry": "An entry does not spread or is not loaded, because it is signed only under a CA that a rotation has ended.",
     MissedRotation "missed_rotation": "A node that has missed a CA rotation joins without the entries of its peer.",
     LastCaStepMissing "last_ca_step_missing": "A node that was admitted just after a CA rotation lacks older entries, while its peer lacks the last step of that rotation.",
-    ValueLostInRotation "value_lost_in_rotation": "A value that a void change had replaced does not come back, in a cluster that has rotated its CA.",
     OldProofBesideFault "old_proof_beside_fault": "A rotation ends while the disk of a member still has an entry under the old CA, within 15 s of a fault.",
     RivalCaStep "rival_ca_step": "A manager confirms a step of a rotation, and shows another step.",
-    LostRotation "lost_rotation": "A rotation never ends on a node that was admitted during it, because all disks have lost its steps.",
     LostCaKey "lost_ca_key": "A rotation waits until `gossipctl ca --rotate --restart`, because no manager has the key of the new CA any more.",
 
     // Calls
     WaitGivenUp "wait_given_up": "A `--wait` has not returned after 30 s, in which a fault, a full disk or a network agent has held it up.",
-    DoctorBesideLoss "doctor_beside_loss": "`gossipctl doctor` finds a fault on a sound path, because all paths lose packets.",
 
     // A cluster at rest
     KeyAnnouncements "key_announcements": "A cluster at rest sends more news than usual, because nodes announce new session keys.",
-    IsolatedTraffic "isolated_traffic": "A cluster at rest sends more than usual, because an isolated node calls all members that it lists.",
-    LossTraffic "loss_traffic": "A cluster at rest sends more than usual, because all paths lose packets.",
     NoLastCalm "no_last_calm": "Lists and disks are not compared at the end, because a fault lasts or a node has just started or stopped.",
     LateWrite "late_write": "Lists and disks are not compared at the end, because a daemon has just changed something.",
     SplitForGood "split_for_good": "Lists and disks are not compared at the end, because some members have not found or accepted each other in time.",

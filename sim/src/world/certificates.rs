@@ -57,16 +57,6 @@ impl World {
         self.host(host).trust.trusted.first() < self.host(admitted).trust.trusted.first()
     }
 
-    /// Whether `host` was admitted during a rotation whose steps all disks have lost since. No real manager could have admitted it.
-    pub(super) fn has_ca_of_lost_rotation(&self, host: HostId) -> bool {
-        let has_step = |ca: usize| {
-            let mut entries =
-                self.hosts().flat_map(|other| self.host(other).stored_specs()).filter_map(|signed| signed.entry().ok());
-            entries.any(|entry| matches!(entry.value, SpecValue::Ca(step) if self.cluster.number_of(&step.certificate) == Some(ca)))
-        };
-        !self.host(host).trust.trusted.iter().skip(1).all(|ca| has_step(*ca))
-    }
-
     /// Whether no running manager with its rights has the key of the newest CA that `host` trusts.
     pub(super) fn is_new_key_lost(&self, host: HostId) -> bool {
         let is_keeper = |other: HostId, ca: usize| self.has_ca_key(other, ca) && self.accepts_as_manager(host, other);

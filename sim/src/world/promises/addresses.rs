@@ -98,11 +98,7 @@ impl World {
         for precedence @ Precedence { first, later, .. } in self.promises.precedences.clone() {
             for observer in self.hosts() {
                 if let Some(is_right) = self.shows_precedence(observer, precedence) {
-                    let holds = is_right
-                        || self.excuses([
-                            (Excuse::Cloned, self.is_cloned(first) || self.is_cloned(later)),
-                            (Excuse::AddressAfterLostDisk, self.has_lost_disk(first) || self.has_lost_disk(later)),
-                        ]);
+                    let holds = is_right || self.excuse(Excuse::Cloned, self.is_cloned(first) || self.is_cloned(later));
                     self.promise(Rule::Told, holds, |_| {
                         format!("{observer} gives an address to the endpoint of {later}, and not to that of {first}")
                     });

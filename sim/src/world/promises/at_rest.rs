@@ -9,7 +9,6 @@ use super::calm::{Harm, Look};
 use super::deadlines::REAP_US;
 use crate::checks::{Excuse, Rule};
 use crate::report::units::span;
-use crate::scenario::plan::What;
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::rare_states::Rare;
@@ -132,8 +131,6 @@ impl World {
 
     /// Members that are down or have left do not outstay their retention time.
     fn judge_retention(&mut self, observer: HostId) {
-        let has_clock_fault =
-            self.disturbances(Harm::Nothing).any(|fault| matches!(fault.fault.what, What::Clock { .. }));
         let (config, host) = (self.cluster.config(), self.host(observer));
         let limit_us = micros(config.down_retention.max(config.left_retention)) + REAP_US + STILL_US;
         let listed_us = |since_ms: u64| host.now(self.now_us()).unix_ms.saturating_sub(since_ms) * 1_000;
@@ -143,7 +140,7 @@ impl World {
                 && listed_us(row.since_ms).min(self.now_us() - host.started_us()) > limit_us
         });
         let old = old.and_then(|(member, _)| self.oracle.members.host(member));
-        self.promise(Rule::Rest, old.is_none() || self.excuse(Excuse::ClockAge, has_clock_fault), |_| {
+        self.promise(Rule::Rest, old.is_none(), |_| {
             format!("{observer} lists {} beyond its retention time", old.unwrap_or(observer))
         });
     }
@@ -177,15 +174,8 @@ impl World {
         let may_ask = |host: &HostId| self.oracle.view(*host).iter().any(|(_, row)| row.status == Status::Down);
         let news_max = nodes.max(2 * self.running().filter(may_ask).count() as u64);
         let is_bounded = datagrams <= datagrams_max && answers <= answers_max;
-        // An isolated node goes on calling all members that it lists.
-        let is_any_isolated =
-            self.running().filter_map(|host| self.host(host).driver()).any(|driver| driver.view().is_isolated);
-        let holds = is_bounded && news <= news_max
-            || self.excuses([
-                (Excuse::KeyAnnouncements, is_bounded && may_announce_key),
-                (Excuse::IsolatedTraffic, is_any_isolated),
-                (Excuse::LossTraffic, !self.net.is_lossless()),
-            ]);
+        let holds =
+            is_bounded && news <= news_max || self.excuse(Excuse::KeyAnnouncements, is_bounded && may_announce_key);
         self.promise(Rule::Rest, holds, |_| {
             format!("{nodes} nodes at rest have sent {datagrams} datagrams, {news} of them news, and answered {answers} requests in {}", span(COUNTED_US))
         });

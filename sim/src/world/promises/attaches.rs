@@ -25,8 +25,6 @@ pub(super) struct Attaches {
     begun_us: BTreeMap<(HostId, NetworkId), u64>,
     /// Since when it has waited in a settled cluster.
     waiting_us: BTreeMap<(HostId, NetworkId), u64>,
-    /// When it has detached last.
-    detached_us: BTreeMap<(HostId, NetworkId), u64>,
 }
 
 impl World {
@@ -40,9 +38,6 @@ impl World {
         if old.is_none() && has_tables.1.is_some() {
             self.promises.attaches.begun_us.insert(key, now_us);
             self.promises.attaches.waiting_us.remove(&key);
-        }
-        if new.is_none() && has_tables.0.is_some() {
-            self.promises.attaches.detached_us.insert(key, now_us);
         }
         if new.is_none() || has_tables.1 != Some(true) {
             return;
@@ -65,14 +60,6 @@ impl World {
     pub(super) fn awaits_network(&self, host: HostId, network: u8) -> bool {
         let begun_us = self.promises.attaches.begun_us.get(&(host, network_id(network)));
         begun_us.is_some_and(|begun_us| *begun_us >= self.host(host).started_us())
-    }
-
-    /// Whether a detach of `owner` may still have been on its way at that time. A node that gets it late drops the owner's next table, and
-    /// fetches it again.
-    pub(super) fn may_detach_late(&self, owner: HostId, scope: Scope, at_us: u64) -> bool {
-        let Scope::Network(network) = scope else { return false };
-        let detached_us = self.promises.attaches.detached_us.get(&(owner, network));
-        detached_us.is_some_and(|us| *us <= at_us && us + self.deadlines().spread_us > at_us)
     }
 
     /// Whether all nodes had time to get all tables before `begun_us`. Processes may have ended, with their disks intact.
@@ -111,7 +98,6 @@ impl World {
         let is_excused = self.excuses([
             (Excuse::Cloned, oracle.has_ambiguous()),
             (Excuse::TablesBesideFault, !self.is_calm_since(begun_us)),
-            (Excuse::TablesBesideLoss, !self.net.is_lossless()),
             (Excuse::Removed, self.quiet_since(observer).and(self.quiet_since(owner)).is_none()),
             (Excuse::TableNotSpread, spread_us > written_us),
             (Excuse::MemberFoundLate, is_found_late),

@@ -10,11 +10,10 @@ use std::collections::BTreeMap;
 
 use gossipd::driver::{Driver, View};
 use gossipd::node::Node;
-use gossipd::record::Status;
 
 use super::Topic;
 use super::calm::{Disturbance, Harm, Look};
-use crate::checks::{Excuse, Rule};
+use crate::checks::Rule;
 use crate::scenario::plan::{Path, What};
 use crate::world::World;
 use crate::world::host::HostId;
@@ -80,23 +79,10 @@ impl World {
 
         let since_us = since_us.max(peer.map(|(since_us, _)| since_us));
         let is_in_time = since_us.is_none_or(|since_us| self.now_us() < since_us + limit_us);
-        let holds = is_in_time
-            || self.excuse(Excuse::SickTableOwner, topic == Topic::Joining && self.has_sick_table_owner(host));
-        self.promise(Rule::Claims, holds, |_| {
+        self.promise(Rule::Claims, is_in_time, |_| {
             let claim = if topic == Topic::Joining { "not joined" } else { "isolated" };
             format!("{host} still says that it is {claim}, although it reaches {}", peer.map_or(host, |(_, peer)| peer))
         });
-    }
-
-    /// Whether `host` lists a running member of one of its networks as up, and a fault has hindered its answers lately.
-    fn has_sick_table_owner(&self, host: HostId) -> bool {
-        let (tables, calm_us) = (&self.oracle.endpoints, self.now_us().saturating_sub(self.deadlines().settle_us));
-        self.running().any(|other| {
-            let mut faults = self.disturbances(Harm::Silence).filter(|fault| fault.lasts_after(calm_us));
-            self.status(host, other).is_some_and(Status::is_up)
-                && tables.networks(self.owner(other)).any(|network| tables.is_attached(self.owner(host), network))
-                && faults.any(|fault| fault.is_between(host, other) && fault.lasting_cut().is_none())
-        })
     }
 
     fn judge_muted(&mut self, look: &Look, host: HostId) {

@@ -1,7 +1,7 @@
 //! How late: connected nodes have each other's spec entries and tables.
 
+use gossipd::record::Status;
 use gossipd::record::spec::{SpecField, SpecKey, Subject};
-use gossipd::record::{Role, Status};
 
 use super::calm::{Harm, Look};
 use super::{LOOK_US, Topic};
@@ -128,10 +128,7 @@ impl World {
         let due_us = since_us.max(signed_us).map(|since_us| since_us + look.deadlines.settle_us);
         let holds = change.is_none()
             || due_us.is_none_or(|due_us| self.now_us() < due_us)
-            || self.excuses([
-                (Excuse::LostRotation, self.has_ca_of_lost_rotation(observer)),
-                (Excuse::LostCaKey, self.is_new_key_lost(observer)),
-            ]);
+            || self.excuse(Excuse::LostCaKey, self.is_new_key_lost(observer));
         self.promise(Rule::Calm, holds, |_| format!("the CA rotation still waits on {observer}: {change:?}"));
     }
 
@@ -154,15 +151,12 @@ impl World {
             let calls = self
                 .row(removed, observer)
                 .is_some_and(|row| row.identity.addr == self.addr(observer) && row.status != Status::Left);
-            // Two managers that remove each other: the later removal is void.
-            let is_manager = self.host(removed).role() == Role::Manager;
             let sound_us = self.sound_since(observer, removed).filter(|_| is_known && calls);
             let since_us = self.wrong_since((observer, removed, Topic::Removal), sound_us.is_none()).max(sound_us);
             self.promise(
                 Rule::Calm,
                 since_us.is_none_or(|since_us| self.now_us() < since_us + look.deadlines.settle_us)
-                    || self
-                        .excuses([(Excuse::Cloned, self.is_cloned(removed)), (Excuse::RemovedManagerRuns, is_manager)]),
+                    || self.excuse(Excuse::Cloned, self.is_cloned(removed)),
                 |_| format!("{removed} reaches {observer}, and has still not learned that it was removed"),
             );
         }

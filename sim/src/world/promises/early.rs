@@ -143,16 +143,11 @@ impl World {
         let listed_us =
             self.promises.listed_us.get(&(observer, self.host(subject).member())).copied().unwrap_or_default();
         let is_new = listed_us.max(self.turnover_us(subject)) + self.deadlines().settle_us > self.now_us();
-        // A node that joins spares its link, and answers only the first of several pings. One lost packet can then fail a probe.
-        let is_sparing = self.node(subject).is_some_and(|node| !node.has_synced());
         let has_reason = self.host(subject).identity().is_none()
             || self.has_moved(subject)
             || !self.silences(observer, subject).is_empty()
             || self.excuse_strangers(observer, subject)
-            || self.excuses([
-                (Excuse::UnmeasuredDistance, is_new && rtt_max_us > UNMEASURED_RTT_US),
-                (Excuse::JoiningLosesPing, is_sparing && !self.net.is_lossless()),
-            ]);
+            || self.excuse(Excuse::UnmeasuredDistance, is_new && rtt_max_us > UNMEASURED_RTT_US);
         self.promise(Rule::Early, has_reason, |_| {
             format!("{observer} suspects {subject}, although no fault is between them")
         });
@@ -176,43 +171,22 @@ impl World {
         let passes_tcp = |fault: &&Disturbance| {
             matches!(&fault.fault.what, What::Net { path: Path { udp_only: true, .. }, .. } | What::Lies { .. })
         };
-        // A member that cannot connect takes the paused process for a silent machine.
-        let is_seen_by_all = |pause: &Disturbance| {
-            let is_other =
-                |fault: &Disturbance| matches!(fault.fault.what, What::Net { .. }) && fault.lasts_after(pause.from_us);
-            self.net.is_lossless() && !self.disturbances(Harm::Silence).any(is_other)
-        };
-        let pause = match silences.as_slice() {
-            [only] if only.fault.what == What::Pause && only.hits(subject) => Some(*only),
-            _ => None,
-        };
+        let is_paused = matches!(silences.as_slice(), [only] if only.fault.what == What::Pause && only.hits(subject));
         let of_machine = if self.oracle.members.count() == 2 {
             config.alone_timeout.max(config.late_answer)
         } else {
             config.late_answer
         };
-        let least = if pause.is_some() { config.unresponsive_timeout } else { of_machine };
+        let least = if is_paused { config.unresponsive_timeout } else { of_machine };
         let since_us = silences.iter().map(|fault| fault.from_us).min().filter(|_| !silences.iter().all(passes_tcp));
         let refuted_us = self.promises.refuted_us.get(&(observer, target.member())).copied().unwrap_or_default();
         // A refutation is an answer, and begins the time of silence again.
-        let silent_until_us = |least: Duration| {
-            since_us.map(|since_us| (since_us + micros(least)).max(refuted_us + micros(config.late_answer)))
-        };
-        let has_come = |at_us: Option<u64>| at_us.is_some_and(|at_us| now_us + LAST_ANSWER_US >= at_us);
-        let earliest_us = goodbye.map(|goodbye| goodbye.at_us + goodbye.window_us).or(silent_until_us(least));
+        let silent_until_us =
+            since_us.map(|since_us| (since_us + micros(least)).max(refuted_us + micros(config.late_answer)));
+        let earliest_us = goodbye.map(|goodbye| goodbye.at_us + goodbye.window_us).or(silent_until_us);
 
-        // Any member can end a window early, as it may have heard the announcement sooner.
-        let has_liar = silences.iter().any(|fault| matches!(fault.fault.what, What::Lies { .. }));
-        let is_silent_machine = has_come(silent_until_us(of_machine));
-        let holds = has_come(earliest_us)
-            || self.excuse_strangers(observer, subject)
-            || self.excuses([
-                (Excuse::LiarEndsWindow, goodbye.is_some() && has_liar && (refuses || is_silent_machine)),
-                (
-                    Excuse::HangBesideLoss,
-                    goodbye.is_none() && pause.is_some_and(|pause| !is_seen_by_all(pause)) && is_silent_machine,
-                ),
-            ]);
+        let holds = earliest_us.is_some_and(|at_us| now_us + LAST_ANSWER_US >= at_us)
+            || self.excuse_strangers(observer, subject);
         self.promise(Rule::Early, holds, |_| match earliest_us {
             Some(earliest_us) => {
                 format!("{observer} lists {subject} as down, which it may from {} on", span(earliest_us))
@@ -286,8 +260,6 @@ impl World {
             || self.excuses([
                 (Excuse::IsolatedByRestarts, self.promises.calm.disturbances.iter().any(is_unprobed)),
                 (Excuse::MissedRefusals, self.may_miss_refusals(host)),
-                (Excuse::IsolatedByReplaced, self.oracle.members.count() > self.hosts.count()),
-                (Excuse::IsolatedByLoss, !self.net.is_lossless()),
             ]);
         self.promise(Rule::Early, has_reason, |_| {
             format!("{host} says that it is isolated, although all machines answer")
@@ -338,11 +310,7 @@ impl World {
                 };
                 let may_have_asked = self.host(observer).process() > 1 && self.running().any(is_unknown);
                 let unsigned_us = self.age_error_us() + micros(config.session_key_ttl);
-                is_old(AGE_ERROR_US)
-                    || self.excuses([
-                        (Excuse::ClockAge, is_old(self.age_error_us())),
-                        (Excuse::ForgottenByOthers, may_have_asked && is_old(unsigned_us)),
-                    ])
+                is_old(AGE_ERROR_US) || self.excuse(Excuse::ForgottenByOthers, may_have_asked && is_old(unsigned_us))
             }
         };
         let subject = self.oracle.members.host(member).unwrap_or(observer);

@@ -7,7 +7,7 @@ use gossipd_core::traffic::Offer;
 
 use super::Topic;
 use super::calm::{Harm, Look};
-use super::deadlines::{REAP_US, RPC_US};
+use super::deadlines::REAP_US;
 use crate::checks::{Excuse, Rule};
 use crate::world::World;
 use crate::world::host::HostId;
@@ -16,8 +16,6 @@ use crate::world::rare_states::Rare;
 
 /// Gossip of metadata can miss a node. Then two digests in a row differ, a second apart, and lead to a sync.
 const REPAIR_US: u64 = 3_000_000;
-/// A node believes the same member again that it is down after this time, if there is a third node.
-const DISBELIEF_US: u64 = 8_000_000;
 
 fn word(row: Option<&Row>) -> &'static str {
     row.map_or("not listed", |row| row.status.word())
@@ -81,13 +79,6 @@ impl World {
         self.promise(Rule::Calm, due_us.is_none_or(|due_us| self.now_us() < due_us) || is_excused(self), what);
     }
 
-    /// If `observer` alone lists `subject` as down, and not for the first time: when `subject` believes that.
-    fn believed_us(&self, observer: HostId, subject: HostId) -> Option<u64> {
-        let returned_us = self.promises.returned_us.get(&(observer, self.host(subject).member()))?;
-        let tellers = self.running().filter(|host| self.status(*host, subject) == Some(Status::Down));
-        (self.running_count() > 2 && tellers.eq([observer])).then(|| returned_us + DISBELIEF_US)
-    }
-
     /// Connected nodes list each other as they are.
     fn judge_peer(&mut self, look: &Look, observer: HostId, subject: HostId) {
         let Some(own) = self.node(subject).and_then(|node| node.member(node.identity().id)) else { return };
@@ -98,18 +89,20 @@ impl World {
         });
         let has_meta = row.is_some_and(|row| row.meta == own.meta);
 
-        let is_disbelieved = |world: &Self| {
-            let due_us = world.believed_us(observer, subject).map(|us| us + RPC_US + look.grace_us());
-            world.excuse(Excuse::RepeatedVerdict, due_us.is_some_and(|due_us| world.now_us() < due_us))
-        };
-        self.promise_in_time(look, (observer, subject, Topic::Status), is_listed, is_disbelieved, |world| {
-            let row = world.row(observer, subject);
-            let (identity, is_unreached) = (row.map(|row| row.identity), row.is_some_and(|row| row.is_unreached));
-            format!(
-                "{observer} still shows the running {subject} as {}: {identity:?}, unreached: {is_unreached}",
-                word(row)
-            )
-        });
+        self.promise_in_time(
+            look,
+            (observer, subject, Topic::Status),
+            is_listed,
+            |_| false,
+            |world| {
+                let row = world.row(observer, subject);
+                let (identity, is_unreached) = (row.map(|row| row.identity), row.is_some_and(|row| row.is_unreached));
+                format!(
+                    "{observer} still shows the running {subject} as {}: {identity:?}, unreached: {is_unreached}",
+                    word(row)
+                )
+            },
+        );
         self.promise_in_time(
             look,
             (observer, subject, Topic::Metadata),

@@ -2,8 +2,7 @@
 
 use gossipd::record::network::EndpointState;
 
-use super::calm::Harm;
-use crate::checks::{Excuse, Rule};
+use crate::checks::Rule;
 use crate::report::units::span;
 use crate::scenario::service_workload::{ServiceKind, TURN_US};
 use crate::world::World;
@@ -27,20 +26,10 @@ impl World {
         let is_enabled = endpoint.is_some_and(|endpoint| endpoint.state == EndpointState::Enabled);
         // Services act once in a turn, and a node that takes a new generation pauses for up to another turn.
         let needs_us = 2 * TURN_US + if kind == ServiceKind::Leased { GRACE_US } else { u64::from(FALL) * TURN_US };
-        // A registration that has waited for the disk takes effect even if its program has ended, and then has its grace time.
-        let troubles = self.disturbances(Harm::Disk).filter(|fault| fault.hits(host) && kind == ServiceKind::Leased);
-        let stored_us = troubles.filter_map(|fault| fault.to_us).max().unwrap_or_default();
         let since_us = life.since_us.max(quiet_us).max(confirmed_us.unwrap_or_default());
 
         let is_judged = (confirmed_us.is_some() || !life.is_running) && services.session.asked.is_none();
-        let is_held = self.host(host).driver().is_some_and(|driver| driver.paused_until().is_some());
-        let is_right = is_enabled == life.is_running
-            || now_us < since_us + needs_us
-            || !is_judged
-            || self.excuses([
-                (Excuse::LateRegistration, now_us < stored_us + needs_us),
-                (Excuse::HeldForGeneration, is_held),
-            ]);
+        let is_right = is_enabled == life.is_running || now_us < since_us + needs_us || !is_judged;
         let was_leased = kind == ServiceKind::Leased
             && services.leased_until_us.is_some_and(|until_us| quiet_us < until_us && now_us < until_us + GRACE_US);
         self.promise(Rule::Late, is_right, |_| {

@@ -153,9 +153,7 @@ impl World {
 
             let has_tcp = report.tcp_out == Some(Ok(()));
             let has_udp = [report.bytes_out_max, report.bytes_in_max].map(usize::from) == [bytes_max; 2];
-            let passes = !is_sound
-                || has_tcp && has_udp
-                || self.excuses([(Excuse::NoAddress, !have_met), (Excuse::DoctorBesideLoss, !self.net.is_lossless())]);
+            let passes = !is_sound || has_tcp && has_udp || self.excuse(Excuse::NoAddress, !have_met);
             let is_right = passes && (!is_cut || !has_tcp && report.bytes_out_max == 0);
             self.promise(Rule::Told, is_right, |_| {
                 format!("doctor on {host} finds for {member}, whose path is cut: {is_cut}: {report:?}")

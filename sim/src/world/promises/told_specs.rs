@@ -168,11 +168,7 @@ impl World {
         match new {
             Some(new) if new.timestamp > old.timestamp => _ = self.promises.replaced.insert(key, Arc::clone(old)),
             None if !old.is_deletion() && old.slot().1.is_none() => {
-                let lost = replaced.filter(|value| {
-                    !value.is_deletion()
-                        && !self.oracle.specs.may_be_dropped(value)
-                        && !self.excuse(Excuse::ValueLostInRotation, self.cluster.has_several_cas())
-                });
+                let lost = replaced.filter(|value| !value.is_deletion() && !self.oracle.specs.may_be_dropped(value));
                 self.promise(Rule::Told, lost.is_none(), |_| {
                     format!("{host} has lost {} to a void entry", maybe_entry(lost.as_deref()))
                 });

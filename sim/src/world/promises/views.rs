@@ -139,23 +139,14 @@ impl World {
         let owner_us = self.spread_since((index, ATTACHMENTS), written_us)?;
         let observer_us = self.spread_since((self.owner(observer), ATTACHMENTS), written_us)?;
 
-        // What an owner writes as it stops may reach no other node.
-        let is_cut_short = |since_us: u64| {
-            self.disturbances(Harm::Process).filter(|fault| fault.hits(owner)).any(|fault| {
-                fault.from_us <= since_us + self.deadlines().spread_us
-                    && fault.lasts_after(since_us.saturating_sub(LOOK_US))
-            })
-        };
         let is_excused = |table_us: u64| {
             let times_us = [owner_us, observer_us, table_us];
             self.excuses([
                 (Excuse::Cloned, oracle.has_ambiguous()),
                 (Excuse::TablesBesideFault, !self.has_started_in_calm(observer)),
-                (Excuse::TablesBesideLoss, !self.net.is_lossless()),
                 (Excuse::Removed, self.quiet_since(observer).and(self.quiet_since(owner)).is_none()),
                 (Excuse::OwnerWasDown, self.was_down_lately(owner, written_us)),
                 (Excuse::TableNotSpread, times_us.iter().any(|since_us| *since_us > written_us)),
-                (Excuse::WrittenAtStop, times_us.into_iter().chain([first_us]).any(is_cut_short)),
             ])
         };
 
@@ -197,14 +188,8 @@ impl World {
             return;
         };
         let (generation, clock_s) = (driver.node().identity().generation, target.now(now_us).unix_ms / 1_000);
-        let has_wrong_clock = self
-            .disturbances(Harm::Nothing)
-            .any(|fault| fault.hits(host) && matches!(fault.fault.what, What::Clock { .. }));
         let is_safe = target.next_generation(now_us) > generation
-            || self.excuses([
-                (Excuse::ClockFarBehind, generation > clock_s + CLOCK_FAR_BEHIND_S),
-                (Excuse::ClockStepped, has_wrong_clock),
-            ]);
+            || self.excuse(Excuse::ClockFarBehind, generation > clock_s + CLOCK_FAR_BEHIND_S);
         self.promise(Rule::Early, is_safe, |_| {
             format!("{host} sends the generation {generation}, which its next start would repeat")
         });
@@ -214,10 +199,7 @@ impl World {
     pub(super) fn judge_yielding(&mut self, host: HostId) {
         let started = |host: HostId| Some(self.node(host)?.member(self.node_id(host))?.meta?.started_generation);
         let mut others = self.hosts().filter(|other| *other != host && self.node_id(*other) == self.node_id(host));
-        // The news may be of an earlier process of the other node.
-        let later = others.find(|other| {
-            started(*other) > started(host) && !self.excuse(Excuse::YieldsToRestarted, self.host(*other).process() > 1)
-        });
+        let later = others.find(|other| started(*other) > started(host));
         self.promise(Rule::Told, later.is_none(), |_| {
             format!("{host} yields to {}, which has started later", later.unwrap_or(host))
         });

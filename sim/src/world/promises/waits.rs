@@ -228,11 +228,7 @@ impl World {
                     .is_some_and(|(before, after)| *before < version.version && *after <= version.version)
                     && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
                 let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
-                let was_dropped = !is_held && self.may_detach_late(wait.by.host, version.scope, *written_us);
-                !holds
-                    || !self.owner_has(wait.by.host, *version)
-                    || is_held && !is_unapplied
-                    || self.excuse(Excuse::WriteOvertakesDetach, was_dropped)
+                !holds || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
             }
         }
     }
