@@ -14,9 +14,9 @@ const RUNS_FOR_EACH: usize = 100;
 #[derive(Debug, Default)]
 pub struct KnownFaults(BTreeMap<String, String>);
 
-/// The rule and the words of each recorded violation.
+/// The rule and the words of each recorded violation. A check that holds may have remarks among its examples.
 fn kinds(outcome: &Outcome) -> impl Iterator<Item = String> {
-    outcome.checks.iter().flat_map(|check| {
+    outcome.checks.iter().filter(|check| check.failed > 0).flat_map(|check| {
         check.examples.iter().map(|example| {
             let words =
                 example.split_whitespace().filter(|word| !word.contains(|letter: char| letter.is_ascii_digit()));

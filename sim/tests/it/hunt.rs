@@ -163,6 +163,7 @@ fn failed_run_is_like_a_known_fault_only_if_each_violation_has_its_rule_and_word
         let mut outcome = Outcome { verdict: Verdict::Violated, ..passed.clone() };
         for (rule, text) in violations {
             let check = outcome.checks.iter_mut().find(|check| check.name == *rule).unwrap();
+            check.failed += 1;
             check.examples.push((*text).to_owned());
         }
         outcome
@@ -171,7 +172,9 @@ fn failed_run_is_like_a_known_fault_only_if_each_violation_has_its_rule_and_word
     known.add("forgets", &failed(&[("Told", "n0 lists 3 of 4 members")]));
 
     let same = ("Told", "n12 lists 2 of 15 members");
-    assert_eq!(known.like(&failed(&[same])), Some("forgets"));
+    let mut with_remark = failed(&[same]);
+    with_remark.checks.iter_mut().find(|check| check.failed == 0).unwrap().examples.push("no effect".to_owned());
+    assert_eq!(known.like(&with_remark), Some("forgets"));
     assert_eq!(known.like(&failed(&[same, ("Told", "n0 has lost an entry")])), None);
     assert_eq!(known.like(&failed(&[("Calm", same.1)])), None);
     assert_eq!(known.like(&failed(&[])), None);
