@@ -355,12 +355,8 @@ impl Night {
     }
 }
 
-#[test]
-#[ignore = "needs root, nftables and curl; long"]
-fn night_of_five_daemons_and_three_notifiers_gives_one_true_message_for_each_incident() {
-    if !can_run_fleet() || !has_programs(&["curl"]) {
-        return;
-    }
+/// Five nodes. The manager has twenty services, and the last worker has `db`.
+fn fleet_of_the_night() -> Fleet {
     let mut fleet = Fleet::with(5, Family::V4, |node| node.with_profile("patient"));
     fleet.hosts[0].node.init();
     for host in &fleet.hosts[1..] {
@@ -370,15 +366,26 @@ fn night_of_five_daemons_and_three_notifiers_gives_one_true_message_for_each_inc
     for (place, service) in (0..20).map(|n| (0, format!("app{n}"))).chain([(4, "db".to_owned())]) {
         fleet.hosts[place].node.ctl(&["endpoint", "add", &service, "--port", "80", "--wait"]).ok();
     }
+    fleet
+}
 
+/// A notifier with the default options. The path of its webhook is the name of its node.
+fn start_webhook_notifier(node: &Node, inbox: &Inbox) -> Running {
+    let url = format!("http://{}/{}", inbox.addr, node.name);
+    let mut command =
+        node.ctl_command(&["notify", "ops", "--", "curl", "-fsS", "--noproxy", "*", "--data-binary", "@-", &url]);
+    Running::start(command.stdout(Stdio::null()))
+}
+
+#[test]
+#[ignore = "needs root, nftables and curl; long"]
+fn night_of_five_daemons_and_three_notifiers_gives_one_true_message_for_each_incident() {
+    if !can_run_fleet() || !has_programs(&["curl"]) {
+        return;
+    }
+    let mut fleet = fleet_of_the_night();
     let inbox = Inbox::start(Inbox::http);
-    let start_notifier = |fleet: &Fleet, place: usize| {
-        let node = &fleet.hosts[place].node;
-        let url = format!("http://{}/{}", inbox.addr, node.name);
-        let mut command =
-            node.ctl_command(&["notify", "ops", "--", "curl", "-fsS", "--noproxy", "*", "--data-binary", "@-", &url]);
-        Running::start(command.stdout(Stdio::null()))
-    };
+    let start_notifier = |fleet: &Fleet, place: usize| start_webhook_notifier(&fleet.hosts[place].node, &inbox);
     let flag = fleet.hosts[2].node.dir().join("crash");
     let start_queue = |fleet: &Fleet| {
         let _ = fs::remove_file(&flag);
