@@ -39,6 +39,7 @@ excuses! {
 
     // Suspicions and isolation without a fault
     UnmeasuredDistance "unmeasured_distance": "A member that is over 100 ms away is suspect for a moment soon after its start, before its distance is measured.",
+    LiarEndsWindow "liar_ends_window": "A node is down before its announced restart window has ended, because a member lies.",
     IsolatedByRestarts "isolated_by_restarts": "A node says that it is isolated because the other daemons have ended after an announcement, or while it joined.",
     MissedRefusals "missed_refusals": "A node says that it is isolated because far members were killed before it had measured their distance.",
 

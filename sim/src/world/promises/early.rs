@@ -185,8 +185,13 @@ impl World {
             since_us.map(|since_us| (since_us + micros(least)).max(refuted_us + micros(config.late_answer)));
         let earliest_us = goodbye.map(|goodbye| goodbye.at_us + goodbye.window_us).or(silent_until_us);
 
-        let holds = earliest_us.is_some_and(|at_us| now_us + LAST_ANSWER_US >= at_us)
-            || self.excuse_strangers(observer, subject);
+        let has_come = |at_us: Option<u64>| at_us.is_some_and(|at_us| now_us + LAST_ANSWER_US >= at_us);
+        // Any member can end a window early, as it may have heard the announcement sooner.
+        let has_liar = silences.iter().any(|fault| matches!(fault.fault.what, What::Lies { .. }));
+        let is_gone = refuses || has_come(silent_until_us);
+        let holds = has_come(earliest_us)
+            || self.excuse_strangers(observer, subject)
+            || self.excuse(Excuse::LiarEndsWindow, goodbye.is_some() && has_liar && is_gone);
         self.promise(Rule::Early, holds, |_| match earliest_us {
             Some(earliest_us) => {
                 format!("{observer} lists {subject} as down, which it may from {} on", span(earliest_us))
