@@ -255,7 +255,8 @@ fn command_for_haproxy_without_a_pid_file_runs_once_more_after_two_runs_in_quick
     let (out, runs, go) = (node.dir().join("out"), node.dir().join("runs"), node.dir().join("go"));
     // The first run lasts until the second change is made, so the second run follows at once.
     let [out, runs, go] = [&out, &runs, &go].map(|path| path.to_str().unwrap());
-    let exec = format!("grep -c '^ *server ' {out} >>{runs}; until [ -e {go} ]; do sleep 0.05; done");
+    let count = format!("n=0; while read -r word _; do [ \"$word\" != server ] || n=$((n + 1)); done <{out}");
+    let exec = format!("{count}; echo $n >>{runs}; while [ -e {runs} ] && ! [ -e {go} ]; do sleep 0.05; done");
     let render = ["render", "--template", "haproxy", "--service", "web", "--output", out, "--exec", &exec];
     let _running = Running::start(&mut node.ctl_command(&render));
     let expect_servers = |expected: &str| {
