@@ -64,7 +64,7 @@ fn of_port_count(service: &Document) -> Option<Problem> {
     (count > PORTS_MAX).then(|| {
         Problem::new(
             Kind::Conflicts,
-            format!("service {name} publishes {count} ports, and only the first {PORTS_MAX} lead to its tasks"),
+            format!("service {name} publishes {count} ports, and gossipd passes on only the first {PORTS_MAX}"),
             format!("on a manager, remove ports with 'docker service update --publish-rm PORT {name}'; or create the service with --network host, and without --publish"),
         )
     })
