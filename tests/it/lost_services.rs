@@ -359,7 +359,7 @@ fn add_and_doctor_warn_of_a_server_on_loopback_until_it_listens_on_the_registere
 fn add_and_doctor_open_no_connection_to_a_server() {
     let node = Node::started("a");
     node.init();
-    for (name, ip) in [("own", node.ip), ("local", Ipv4Addr::LOCALHOST.into())] {
+    for (name, ip) in [("own", node.ip), ("local", Ipv4Addr::LOCALHOST)] {
         let server = TcpListener::bind((ip, 0)).unwrap();
         let port = server.local_addr().unwrap().port().to_string();
         assert_eq!(node.ctl(&["endpoint", "add", name, "--port", &port]).code, 0);

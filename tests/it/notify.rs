@@ -357,7 +357,7 @@ impl Night {
 
 /// Five nodes. The manager has twenty services, and the last worker has `db`.
 fn fleet_of_the_night() -> Fleet {
-    let mut fleet = Fleet::with(5, Family::V4, |node| node.with_profile("patient"));
+    let fleet = Fleet::with(5, Family::V4, |node| node.with_profile("patient"));
     fleet.hosts[0].node.init();
     for host in &fleet.hosts[1..] {
         host.node.join(&fleet.hosts[0].node, "worker");
