@@ -16,8 +16,8 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::harness::{
-    Node, form_cluster, http, problem, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for,
-    wait_for_status,
+    Node, form_cluster, http, problem, start_cluster, start_cluster_on_fixed_ports, wait_all_ready,
+    wait_contacts_stored, wait_for, wait_for_status,
 };
 
 /// Longest wait for the next line. Heartbeats come every second.
@@ -430,6 +430,7 @@ async fn subscription_resyncs_after_a_daemon_restart() {
 #[test]
 fn gossipctl_watch_survives_restarts_and_runs_a_command_per_change() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b"]);
+    wait_contacts_stored(&nodes[0], &[&nodes[1]]);
     let (b, out) = (nodes[1].id(), nodes[0].dir().join("hook"));
     let command = format!("echo $GOSSIPD_NODE_NAME $GOSSIPD_OLD_STATUS $GOSSIPD_NEW_STATUS >>{}", out.display());
     let mut child = nodes[0]
