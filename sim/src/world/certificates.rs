@@ -1,4 +1,4 @@
-//! Certificates and CA keys in place of the daemon's `agent::security`: who has which key, and who can issue what to whom.
+//! Stands in for the daemon's `agent::security`. It tracks the CA keys of each manager, and the certificates that managers issue to nodes.
 //!
 //! The core decides the steps of a rotation ([`gossipd::driver::Rotation`]). A request to a manager takes no time, and fails only for a cut.
 
