@@ -159,10 +159,12 @@ fn hold_connections(address: SocketAddr, end: &Path) {
         stream.write_all(b"?")?;
         stream.read_exact(&mut [0])
     };
-    let used: Vec<_> = open.into_iter().map(|stream| thread::spawn(move || use_again(stream))).collect();
-    for one in used {
-        let answer = one.join().unwrap().map_or_else(|error| format!("failed: {error}"), |()| "held".to_owned());
-        println!("connection {answer}");
+    // In turn: a thousand connections at once overflow the queues of `wireguard-go`, and then other clients lose packets.
+    for stream in open {
+        match use_again(stream) {
+            Ok(()) => println!("connection held"),
+            Err(error) => return println!("connection failed: {error}"),
+        }
     }
 }
 
