@@ -89,6 +89,8 @@ fn network_with_encryption_switches_it_on_without_a_failed_request() {
         let switch = || {
             let created = swarm[0].docker("network create --driver overlay --opt encrypted secret 2>&1");
             assert!(!created.contains("WARNING"), "{created}");
+            // The routes move as the keepalives end. Handshakes that cross each other delay that by 5 s.
+            cluster.hosts.iter().for_each(wait_for_peers);
             thread::sleep(std::time::Duration::from_secs(2));
         };
         let answers = load.run_during(&[1, 2, 3], &[PORT], || {
