@@ -302,6 +302,9 @@ impl World {
                 self.oracle.members.find(by).is_some_and(|by| self.oracle.members.had_address(by, identity.addr))
             }
             _ => {
+                if old.status == Status::Down {
+                    self.promises.forgotten.insert((observer, self.host(observer).process(), member));
+                }
                 let first_us = self.first_given_up_us(member);
                 let is_old = |slack_us: u64| {
                     first_us.is_some_and(|first_us| first_us + micros(self.retention()) <= self.now_us() + slack_us)

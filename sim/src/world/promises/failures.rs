@@ -247,23 +247,25 @@ impl World {
         audible
     }
 
-    /// The listed members of which the node on `observer` can have no sign.
+    /// The members of which the node on `observer` can have no sign. A short retention time may end before the deadline, so the members that
+    /// the node has forgotten count, too.
     fn unheard_members(&self, observer: HostId) -> Vec<usize> {
         if !self.is_running(observer) || self.goodbye_of(observer).is_some() {
             return Vec::new();
         }
         let audible: BTreeSet<_> = self.audible_hosts(observer).iter().map(|host| self.host(*host).member()).collect();
-        let listed = self.oracle.view(observer).iter().filter(|(_, row)| row.status != Status::Left);
-        listed.map(|(member, _)| member).filter(|member| !audible.contains(member)).collect()
+        let (view, process) = (self.oracle.view(observer), self.host(observer).process());
+        let listed = view.iter().filter(|(_, row)| row.status != Status::Left).map(|(member, _)| member);
+        let forgotten = self.promises.forgotten.range((observer, process, 0)..(observer, process + 1, 0));
+        let forgotten = forgotten.map(|(.., member)| *member).filter(|member| view.get(*member).is_none());
+        listed.chain(forgotten).filter(|member| !audible.contains(member)).collect()
     }
 
     /// No member stays ready without a sign of it, also if no verdict is possible.
     fn judge_unheard(&mut self, look: &Look, observer: HostId, member: usize, unheard_us: u64) {
-        let (Some(row), Some(subject)) = (self.oracle.view(observer).get(member), self.oracle.members.host(member))
-        else {
-            return;
-        };
-        let (status, now_us) = (row.status, self.now_us());
+        let Some(subject) = self.oracle.members.host(member) else { return };
+        let row = self.oracle.view(observer).get(member);
+        let (is_ready, now_us) = (row.is_some_and(|row| row.status == Status::Ready), self.now_us());
         let failure = self.failure_of(subject).filter(|_| self.host(subject).member() == member);
         // One fault may follow another between two looks.
         let silent_us = match failure {
@@ -275,8 +277,9 @@ impl World {
         let told = [&promises.listed_us, &promises.refuted_us, &promises.returned_us];
         let told_us = told.into_iter().filter_map(|times| times.get(&(observer, member)).copied());
         let since_us = told_us.chain([unheard_us, self.turnover_us(observer)]).fold(silent_us, u64::max);
-        let limit_us =
-            window_us(row) + self.patience_us(failure.map(|(failure, _)| failure)) + look.deadlines.unheard_us;
+        let limit_us = row.map_or(0, window_us)
+            + self.patience_us(failure.map(|(failure, _)| failure))
+            + look.deadlines.unheard_us;
         if now_us < since_us + limit_us {
             return;
         }
@@ -297,7 +300,7 @@ impl World {
             self.disturbances(Harm::Silence).any(|fault| fault.to_us.is_none() && !fault.hits(subject));
         self.reach_if(Rare::FailureDeadline, is_held && failure.is_some());
         self.reach_if(Rare::FailureBesideFault, is_held && failure.is_some() && has_sick_member);
-        self.promise(Rule::Late, status != Status::Ready || self.excuses(excuses), |_| {
+        self.promise(Rule::Late, !is_ready || self.excuses(excuses), |_| {
             let state = failure.map_or("cut off or replaced".to_owned(), |(failure, _)| format!("{failure:?}"));
             format!("{observer} lists {subject} as ready without any sign of it since {}: {state}", span(since_us))
         });

@@ -91,6 +91,8 @@ pub(super) struct Promises {
     suspected: BTreeSet<(usize, u64)>,
     /// The identities that the present process of each host has listed as down or as left.
     buried: BTreeSet<(HostId, u64, usize, u64)>,
+    /// The members that the present process of each host has listed as down for the whole retention time.
+    forgotten: BTreeSet<(HostId, u64, usize)>,
     contents: BTreeMap<TableId, views::Content>,
     /// The entry that the entry in force has replaced, by host, process and key.
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,
