@@ -128,6 +128,16 @@ fn runs_hold_a_failure_to_a_deadline_and_end_with_the_full_comparison() {
 }
 
 #[test]
+#[ignore = "long"]
+fn runs_without_a_sure_witness_or_with_a_short_retention_hold_a_failure_to_a_deadline() {
+    // The witness is wiped; it has no UDP; its last peer is sick; all others move; the retention time ends before the deadline.
+    for seed in [2_452_100, 2_451_173, 2_705_972, 2_453_164, 2_453_461] {
+        let outcome = run_plan(&catalogue::plan("hunt", seed).unwrap());
+        assert!(outcome.figures["reached_failure_deadline"] > 0, "{seed}");
+    }
+}
+
+#[test]
 fn removal_of_a_manager_rotates_the_ca_with_a_key_that_the_third_manager_has_to_fetch() {
     let mut plan = Plan::from_toml(include_str!("../found/member-goes-on-to-a-rival-rotation.toml")).unwrap();
     plan.faults.clear();

@@ -2,6 +2,7 @@
 //!
 //! Most faults of a storm end before any deadline has passed. A node that never decides looks healthy in such a run.
 
+use std::iter::once;
 use std::ops::Range;
 
 use gossipd::node::micros;
@@ -28,6 +29,9 @@ const ILLNESSES: [FaultKind; 9] = [
 /// Faults with which it may not.
 const SILENCES: [FaultKind; 5] =
     [FaultKind::Pause, FaultKind::Freeze, FaultKind::OneWay, FaultKind::Split, FaultKind::NoRoute];
+
+/// The first hosts know each other by this time, also across regions.
+const JOINED_US: u64 = 3 * SECOND_US;
 
 const KILL: What = What::Kill { disk: Disk::Intact, new_address: false, announce_s: None };
 const CRASH: What = What::Crash { disk: Disk::Intact, new_address: false };
@@ -63,6 +67,44 @@ impl Draft {
         }) || self.plan.hosts.get(host).is_some_and(|host| host.start_us > SECOND_US)
     }
 
+    /// Whether all first members can find the node on `host`, and no fault so far ends its process within `time`.
+    fn is_steady(&self, host: usize, time: Range<u64>) -> bool {
+        let mut faults = self.plan.faults.iter().filter(|fault| fault.hosts.contains(&host));
+        let ends_process = faults.any(|fault| {
+            fault.what.ends_process() && fault.at_us < time.end && fault.until_us.is_none_or(|us| us > time.start)
+        });
+        !ends_process && !self.moves(host) && !self.is_newcomer(host)
+    }
+
+    /// The length of a death that outlasts all deadlines.
+    fn death_us(&self, deadlines: Deadlines) -> u64 {
+        deadlines.unheard_us.max(deadlines.settle_us + micros(self.plan.config().alone_timeout)) + SECOND_US
+    }
+
+    /// The second host, which no plan starts late, dies in the new cluster before anything else happens. Returns how much later the rest comes.
+    pub(super) fn open_with_death(&mut self, deadlines: Deadlines) -> u64 {
+        let death = JOINED_US..JOINED_US + self.death_us(deadlines);
+        let by_us = death.end + SECOND_US;
+        self.postpone(by_us);
+        let what = if self.chance(60) { CRASH } else { KILL };
+        self.add(what, vec![1], death);
+        by_us
+    }
+
+    /// Moves all faults, all work and all late starts.
+    fn postpone(&mut self, by_us: u64) {
+        let plan = &mut self.plan;
+        let faults = plan.faults.iter_mut().flat_map(|fault| once(&mut fault.at_us).chain(&mut fault.until_us));
+        let loads = plan.write_loads.iter_mut().flat_map(|load| once(&mut load.at_us).chain(&mut load.until_us));
+        let outages = plan.services.iter_mut().flat_map(|services| &mut services.outages);
+        let outages = outages.flat_map(|outage| [&mut outage.at_us, &mut outage.until_us]);
+        let actions = plan.operator_actions.iter_mut().map(|action| &mut action.at_us);
+        let calls = self.hunt.calls.iter_mut().map(|call| &mut call.at_us);
+        let late_hosts = plan.hosts.iter_mut().filter(|host| host.start_us > SECOND_US || host.clone_of.is_some());
+        let starts = late_hosts.map(|host| &mut host.start_us);
+        faults.chain(loads).chain(outages).chain(actions).chain(calls).chain(starts).for_each(|us| *us += by_us);
+    }
+
     /// A node dies as `storm` ends, and other nodes may be sick for the whole round. Returns when the round ends, which is no earlier than
     /// `end_us`; none: no node could watch the death.
     pub(super) fn death(&mut self, storm: &Range<u64>, end_us: u64, deadlines: Deadlines) -> Option<u64> {
@@ -73,11 +115,14 @@ impl Draft {
         }
         // The nodes that the storm has stopped have to hear of the victim first.
         let at_us = storm.end + self.within(SECOND_US..3 * SECOND_US);
-        let silence_us = deadlines.unheard_us.max(deadlines.settle_us + micros(self.plan.config().alone_timeout));
-        let end_us = end_us.max(at_us + silence_us + SECOND_US);
+        let end_us = end_us.max(at_us + self.death_us(deadlines));
 
-        let round = storm.start..end_us;
-        match (third, self.below(10)) {
+        let (round, illness) = (storm.start..end_us, self.below(10));
+        // Without UDP, or with a sick node as its last peer, the witness may call itself isolated. That lifts the deadline.
+        let may_be_isolated = illness == 0 || third.len() == 1 && illness < 7;
+        let are_steady = [witness, victim].into_iter().all(|host| self.is_steady(*host, storm.end..end_us));
+        self.has_witness |= are_steady && !may_be_isolated;
+        match (third, illness) {
             // The firewall of each machine lets in only TCP.
             (_, 0) => self.cut(&members, &members, Effect::Cut, true, round),
             ([sick, _, ..], 1..3) => self.one_fault_of(&SILENCES, *sick, round),

@@ -4,7 +4,7 @@
 //! bugs, as each kind undoes what another kind builds up (Groce et al.: *Swarm Testing*, 2012).
 //!
 //! A run has rounds. Each round is a storm and then a calm, which outlasts the deadlines of `world::promises`. Work at the end of
-//! the calm has to take effect at once. In one round at least, a node dies for longer than these deadlines. The run ends with a calm
+//! the calm has to take effect at once. In each run, a node dies for longer than these deadlines. The run ends with a calm
 //! without any fault, after which all lists and disks are compared.
 //!
 //! | module | draws |
@@ -56,6 +56,8 @@ struct Draft {
     may_rotate: bool,
     /// A round has had a death that outlasts the deadlines.
     has_death: bool,
+    /// Another node is sure to watch such a death.
+    has_witness: bool,
     /// When the last fault or piece of work begins.
     last_us: u64,
     /// The id of the last fault or write load.
@@ -64,21 +66,14 @@ struct Draft {
 
 /// Fills a plan that has neither hosts nor events.
 pub(super) fn draw(plan: Plan) -> Plan {
-    let mut rng = RngStreams::new(plan.seed).named(Purpose::RandomFaults, "hunt");
-    loop {
-        let mut draft = Draft::new(rng, plan.clone());
-        let span_us = draft.draw_run();
-        // Rarely, a small cluster has lost too many members before any of them could die.
-        if !draft.has_death {
-            rng = draft.rng;
-            continue;
-        }
+    let rng = RngStreams::new(plan.seed).named(Purpose::RandomFaults, "hunt");
+    let mut draft = Draft::new(rng, plan);
+    let span_us = draft.draw_run();
 
-        let Draft { plan, hunt, .. } = draft;
-        // No host has to agree at the end: `world::promises` knows which hosts can.
-        let recovery = Recovery { at_us: span_us, within_us: 0, mode: Mode::Core, core: Vec::new() };
-        return Plan { span_us, matrices_us: vec![span_us], recovery, hunt: Some(hunt), ..plan };
-    }
+    let Draft { plan, hunt, .. } = draft;
+    // No host has to agree at the end: `world::promises` knows which hosts can.
+    let recovery = Recovery { at_us: span_us, within_us: 0, mode: Mode::Core, core: Vec::new() };
+    Plan { span_us, matrices_us: vec![span_us], recovery, hunt: Some(hunt), ..plan }
 }
 
 /// What a round is about.
@@ -103,6 +98,7 @@ impl Draft {
             aimed_percent: 0,
             may_rotate: true,
             has_death: false,
+            has_witness: false,
             last_us: 0,
             last_id: 0,
         }
@@ -132,6 +128,10 @@ impl Draft {
         }
 
         self.contest_addresses();
+        // Storms that wipe or move most machines are worth their run, but may leave no witness of a death.
+        if !self.has_witness {
+            at_us += self.open_with_death(deadlines);
+        }
         self.last_calm(at_us, deadlines)
     }
 
