@@ -81,7 +81,13 @@ impl World {
         let is_isolated = |host: &HostId| self.host(*host).driver().is_some_and(|driver| driver.view().is_isolated);
         let judging: Vec<_> = hosts.iter().copied().filter(|host| !is_isolated(host)).collect();
         let is_running = |owner: u32| self.oracle.members.running(owner as usize).is_some();
-        self.checks.lost_tables(endpoints.lost_shown_by(&judging, is_running), endpoints.lost_us().len());
+        // Only the owner can tell that its tables are gone.
+        let shown = endpoints.lost_shown_by(&judging).filter(|lost| lost.stays_down || is_running(lost.owner));
+        // A wiped disk is not lost while a copy of it runs.
+        let has_copy =
+            |owner: u32| endpoints.is_ambiguous(owner) && self.running().any(|host| self.owner(host) == owner);
+        let shown = shown.filter(|lost| !self.excuse(Excuse::Cloned, lost.stays_down && has_copy(lost.owner))).count();
+        self.checks.lost_tables(shown, endpoints.lost_us().len());
         self.check_address_conflicts(hosts);
         self.check_digests(1, usize::MAX);
     }

@@ -433,10 +433,8 @@ impl EndpointOracle {
         self.lost.retain(|lost| !lost.shown_by.is_empty());
     }
 
-    /// The number of lost tables that one of these hosts still shows.
-    pub(in crate::world) fn lost_shown_by(&self, hosts: &[HostId], is_running: impl Fn(u32) -> bool) -> usize {
-        // Only the owner can tell that its tables are gone.
-        let known = self.lost.iter().filter(|lost| lost.stays_down || is_running(lost.owner));
-        known.filter(|lost| lost.shown_by.iter().any(|host| hosts.contains(host))).count()
+    /// The lost tables that one of these hosts still shows.
+    pub(in crate::world) fn lost_shown_by(&self, hosts: &[HostId]) -> impl Iterator<Item = &LostTables> {
+        self.lost.iter().filter(|lost| lost.shown_by.iter().any(|host| hosts.contains(host)))
     }
 }
