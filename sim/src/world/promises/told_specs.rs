@@ -116,15 +116,25 @@ impl World {
         }
     }
 
-    /// Whether the disk of `host` has this entry or a later one, or may have dropped it.
-    pub(super) fn has_on_disk(&self, host: HostId, entry: &SpecEntry) -> bool {
+    /// Whether the disk of `host` has this entry or a later one.
+    fn is_stored(&self, host: HostId, entry: &SpecEntry) -> bool {
         let (target, slot) = (self.host(host), slot_hash(&entry.slot()));
         let stored = target.stored_spec(slot).and_then(|signed| signed.entry().ok());
         stored.is_some_and(|stored| stored.timestamp >= entry.timestamp)
             || target.stored_deletion(slot).is_some_and(|at| at >= entry.timestamp.at)
-            || self.excuse(Excuse::VoidEntry, self.oracle.specs.may_be_dropped(entry))
-            // The last step of a rotation replaces the earlier steps.
-            || entry.key().field == SpecField::Ca && self.holds(host, entry)
+            || entry.key().field == SpecField::Ca && self.is_past_step(host, entry)
+    }
+
+    /// The last step of a rotation replaces the earlier steps. Of a node that is off, only the disk tells.
+    fn is_past_step(&self, host: HostId, step: &SpecEntry) -> bool {
+        let mut stored = self.host(host).stored_specs().filter_map(|signed| signed.entry().ok());
+        let is_later = |entry: SpecEntry| entry.key().field == SpecField::Ca && entry.timestamp > step.timestamp;
+        self.holds(host, step) || !self.is_running(host) && stored.any(is_later)
+    }
+
+    /// The same, or the disk may have dropped the entry.
+    pub(super) fn has_on_disk(&self, host: HostId, entry: &SpecEntry) -> bool {
+        self.is_stored(host, entry) || self.excuse(Excuse::VoidEntry, self.oracle.specs.may_be_dropped(entry))
     }
 
     /// A node that starts has all entries of its disk.
@@ -140,7 +150,7 @@ impl World {
     /// The entries that are in force on `host`, and that its disk lacks.
     fn unstored_specs(&self, host: HostId) -> impl Iterator<Item = &ObservedSpec> {
         let shown = self.oracle.view(host).specs().map(|(_, shown)| shown);
-        shown.filter(move |shown| !self.has_on_disk(host, &shown.spec))
+        shown.filter(move |shown| !self.is_stored(host, &shown.spec))
     }
 
     /// The entries that `host` may lose when its process ends now. It has had the time to store all others.
@@ -155,7 +165,8 @@ impl World {
 
     /// The disk of a node at rest has the entries that are in force.
     pub(super) fn judge_stored_specs(&mut self, host: HostId) {
-        let lost = self.unstored_specs(host).next().map(|shown| Arc::clone(&shown.spec));
+        let lost =
+            self.unstored_specs(host).map(|shown| &shown.spec).find(|spec| !self.has_on_disk(host, spec)).cloned();
         self.promise(Rule::Rest, lost.is_none(), |_| {
             format!("the disk of {host} lacks {}", maybe_entry(lost.as_deref()))
         });
