@@ -77,7 +77,8 @@ impl World {
             self.host(other).process() == 1
                 && self.oracle.view(other).endpoints().content(table) != self.oracle.endpoints.content(table)
         };
-        self.node(owner).is_some_and(|node| !node.has_synced() || is_new && self.running().any(is_lacking))
+        let has_joined = self.promises.joined_us.range((owner, 0)..=(owner, u64::MAX)).next().is_some();
+        self.node(owner).map_or(!has_joined, |node| !node.has_synced() || is_new && self.running().any(is_lacking))
     }
 
     /// A table has changed. Until the next look, it may change back to what the last look has seen.
