@@ -130,8 +130,9 @@ fn runs_hold_a_failure_to_a_deadline_and_end_with_the_full_comparison() {
 #[test]
 #[ignore = "long"]
 fn runs_without_a_sure_witness_or_with_a_short_retention_hold_a_failure_to_a_deadline() {
-    // The witness is wiped; it has no UDP; its last peer is sick; all others move; the retention time ends before the deadline.
-    for seed in [2_452_100, 2_451_173, 2_705_972, 2_453_164, 2_453_461] {
+    // The witness is wiped; it has no UDP; its last peer is sick; all others move; all lose their peers;
+    // the retention time ends before the deadline.
+    for seed in [2_452_100, 2_451_173, 2_705_972, 2_453_164, 2_716_625, 2_453_461] {
         let outcome = run_plan(&catalogue::plan("hunt", seed).unwrap());
         assert!(outcome.figures["reached_failure_deadline"] > 0, "{seed}");
     }

@@ -67,13 +67,16 @@ impl Draft {
         }) || self.plan.hosts.get(host).is_some_and(|host| host.start_us > SECOND_US)
     }
 
-    /// Whether all first members can find the node on `host`, and no fault so far ends its process within `time`.
+    /// Whether the node on `host` and the other first members can find each other, and no fault so far ends its process within `time`.
     fn is_steady(&self, host: usize, time: Range<u64>) -> bool {
         let mut faults = self.plan.faults.iter().filter(|fault| fault.hosts.contains(&host));
-        let ends_process = faults.any(|fault| {
-            fault.what.ends_process() && fault.at_us < time.end && fault.until_us.is_none_or(|us| us > time.start)
+        let is_upset = faults.any(|fault| {
+            let is_within = fault.at_us < time.end && fault.until_us.is_none_or(|us| us > time.start);
+            let loses_peers =
+                matches!(fault.what, What::Kill { disk: Disk::NoPeers, .. } | What::Crash { disk: Disk::NoPeers, .. });
+            loses_peers || is_within && fault.what.ends_process()
         });
-        !ends_process && !self.moves(host) && !self.is_newcomer(host)
+        !is_upset && !self.moves(host) && !self.is_newcomer(host)
     }
 
     /// The length of a death that outlasts all deadlines.
