@@ -93,7 +93,9 @@ impl World {
         let started_us = self.host(host).started_us();
         let may_vouch = |other: HostId| {
             let until_us = self.promises.starts.joined_until_us.get(&other);
-            other != host && (self.is_joined(other) || until_us.is_some_and(|until_us| *until_us > met_us))
+            // The founder of a cluster is joined from its start, so its view has never changed.
+            let is_joined = self.host(other).driver().is_some_and(|driver| driver.view().is_joined);
+            other != host && (is_joined || until_us.is_some_and(|until_us| *until_us > met_us))
         };
         if self.hosts().any(may_vouch) {
             return;
