@@ -22,8 +22,12 @@ pub enum Feature {
     Settings,
     /// It has all that the version before this one has. Only such a member forms a cluster with this version.
     Neighbour,
+    /// Each start of its daemon takes its endpoint tables to new versions.
+    RenewedTables,
     /// Its daemon says in a sync whether its own lists are complete.
     Readiness,
+    /// Its daemon gives an address to the endpoint with the first claim.
+    Claims,
 }
 
 impl Feature {
@@ -33,7 +37,8 @@ impl Feature {
             Self::PublishAddress => (0, [0, 0], 3),
             Self::Settings => (0, [0, 4], 4),
             Self::Neighbour => (5, [0, 8], 8),
-            Self::Readiness => (0, [0, 8], 0),
+            Self::RenewedTables => (0, [0, 7], 0),
+            Self::Readiness | Self::Claims => (0, [0, 8], 0),
         }
     }
 

@@ -112,7 +112,7 @@ impl EndpointStore {
     }
 
     /// Whether claims decide who gets an address. Only a mutant ignores them.
-    pub(in crate::node) fn do_claims_count(&self) -> bool {
+    pub fn do_claims_count(&self) -> bool {
         !self.has(Mutant::IgnoreClaims)
     }
 
