@@ -58,7 +58,9 @@ impl World {
             .filter(|fault| fault.harm != Harm::Nothing && fault.lasts_after(calm_us));
         let is_plain = |other: HostId| !self.is_cloned(other) && !self.oracle.specs.is_removed(self.node_id(other));
         self.net.is_lossless()
-            && faults.all(|fault| fault.from_us == goodbye.at_us && fault.fault.hosts == [host.index()])
+            && faults.next().is_none_or(|fault| fault.from_us == goodbye.at_us && fault.fault.hosts == [host.index()])
+            // A second fault at the same moment may end the process before it has sent anything.
+            && faults.next().is_none()
             && self.hosts().all(|other| is_plain(other) && self.host(other).started_us() <= calm_us)
     }
 
