@@ -427,6 +427,10 @@ impl World {
         let hosts: Vec<_> = hosts.iter().copied().filter(|host| self.is_running(*host)).collect();
         let Some(&first) = hosts.first().filter(|_| !self.oracle.specs.all().is_empty()) else { return };
         let expected = self.oracle.specs.expected(|host, node| self.runs(host, node));
+        // A removed node that runs from a backup tells no other node what it knows.
+        let tells =
+            |host, node| self.runs(host, node) && (hosts.contains(&host) || !self.oracle.specs.is_removed(node));
+        let invalid = self.oracle.specs.expected(tells).invalid;
         let is_certain = are_all && self.oracle.specs.are_all_known(|host, node| self.runs(host, node));
         self.check_deletions(&hosts);
         let disputed = self.disputed_keys(&hosts);
@@ -446,7 +450,7 @@ impl World {
             let odd = additional.or_else(|| reference.iter().find(|spec| !held.contains(spec)));
             self.checks.same_specs([first, host], odd.map(|spec| &**spec));
             for spec in &held {
-                self.checks.authorized(host, !expected.invalid.contains(&spec.timestamp), spec);
+                self.checks.authorized(host, !invalid.contains(&spec.timestamp), spec);
             }
             for (key, spec) in expected.in_force.iter().filter(|(key, _)| are_all && !disputed.contains(key)) {
                 let held = held.iter().find(|held| held.key() == *key).map(|held| &**held);
