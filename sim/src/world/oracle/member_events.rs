@@ -18,8 +18,13 @@ use crate::world::node_under_test::NodeUnderTest;
 const FIRST_KEPT_MAX: usize = 64;
 
 /// Whether a row comes from the observer's disk: it has not heard of the member since its start.
+fn is_from_disk(row: &Row) -> bool {
+    row.identity.generation == 0 && !row.status.is_up()
+}
+
+/// Whether it does, and the disk has no word of a leave.
 fn is_remembered(row: &Row) -> bool {
-    row.identity.generation == 0 && row.status == Status::Down
+    is_from_disk(row) && row.status == Status::Down
 }
 
 fn is_active(row: &Row) -> bool {
@@ -250,7 +255,7 @@ impl World {
             reported,
             old,
             new,
-            identity_existed: new.is_none_or(|row| is_remembered(row) || members.had_identity(member, row.identity)),
+            identity_existed: new.is_none_or(|row| is_from_disk(row) || members.had_identity(member, row.identity)),
             incarnation_max: new
                 .and_then(|row| members.incarnation(member, row.identity.generation))
                 .filter(|_| !is_cloned),
