@@ -100,6 +100,8 @@ names! {
     PING_LABEL = "gossipd.ping", Label, Program, 4;
     /// Beginning of a label of any endpoint. The id of a node follows. The value is a warning that `gossipctl node rm` prints for this node.
     REMOVAL_LABEL_PREFIX = "gossipd.on-removal.", Label, Program, 4;
+    /// Label of a [`NOTIFY_TASK_PREFIX`] endpoint: the state that a notifier shares with the others of its name, as JSON.
+    NOTIFY_LABEL = "notify.post", Label, Program, 9;
     /// Label of an unhealthy endpoint: why its health check fails. The endpoint's node writes it.
     CHECK_FAILURE_LABEL = "gossipd.check.failure", Label, Daemon, 3;
     /// Label with the file in the services directory that defines the endpoint. Set by the daemon.
@@ -146,6 +148,8 @@ names! {
     VOLUMES_TASK_PREFIX = "volumes.", Task, Agent, 4;
     /// Beginning of the task of an endpoint that `gossipctl answer` offers. Daemons log each call of such a task.
     ANSWER_TASK_PREFIX = "answer.", Task, Program, 4;
+    /// Beginning of the task of the disabled endpoint that `gossipctl notify` leases. The name of the notifier follows.
+    NOTIFY_TASK_PREFIX = "notify.", Task, Program, 9;
     /// The specs of services.
     SERVICES = "services/", Register, Agent, 1;
     /// The specs of overlay networks.

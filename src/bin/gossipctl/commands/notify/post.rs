@@ -1,9 +1,10 @@
 //! How notifiers of one name know of each other: each leases a disabled endpoint `notify.NAME`, with its [`Post`] in a label.
 //!
-//! All nodes can read a post, so it has nothing of the command. Later versions may add fields.
+//! All nodes can read a post, so it has nothing of the command. Later versions may add fields. `tests/testkit/src/contract.txt` pins the bytes.
 
 use std::time::Duration;
 
+use gossipd_core::reserved::{NOTIFY_LABEL, NOTIFY_TASK_PREFIX};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -15,8 +16,6 @@ use crate::output::warn;
 use crate::record::NodeId;
 use crate::record::network::{EndpointState, HOST_NETWORK};
 
-const TASK_PREFIX: &str = "notify.";
-const LABEL: &str = "notify.post";
 /// Troubles in a post, at most: so many fit into a label. Further troubles may be told twice.
 pub(super) const TOLD_MAX: usize = 2_000;
 /// A disk that hangs delays a message by so much.
@@ -85,14 +84,14 @@ pub(super) struct Board {
 
 impl Board {
     pub(super) fn new(name: &str) -> Self {
-        Self { task: format!("{TASK_PREFIX}{name}"), held: None, former: None, is_forbidden: false }
+        Self { task: format!("{NOTIFY_TASK_PREFIX}{name}"), held: None, former: None, is_forbidden: false }
     }
 
     fn post_of(&self, endpoint: &Endpoint) -> Option<Post> {
         if endpoint.task.as_ref() != Some(&self.task) {
             return None;
         }
-        serde_json::from_str(endpoint.labels.get(LABEL)?).ok()
+        serde_json::from_str(endpoint.labels.get(NOTIFY_LABEL)?).ok()
     }
 
     /// The other notifiers among these endpoints.
@@ -136,7 +135,7 @@ impl Board {
         let endpoint = EndpointSpec {
             task: Some(self.task.clone()),
             state: EndpointState::Disabled,
-            labels: [(LABEL.to_owned(), serde_json::to_string(&post).unwrap_or_default())].into(),
+            labels: [(NOTIFY_LABEL.to_owned(), serde_json::to_string(&post).unwrap_or_default())].into(),
             ..EndpointSpec::default()
         };
         let request = LeaseRequest { network: HOST_NETWORK.to_owned(), endpoints: vec![endpoint], grace: None };
@@ -154,5 +153,34 @@ impl Board {
             }
             Ok(Err(_)) | Err(_) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::contract;
+
+    use super::*;
+
+    #[test]
+    fn endpoint_post_and_hashes_are_those_of_the_contract() {
+        let mut told = Vec::new();
+        for (word, kind, id) in [
+            ("node-down", Kind::NodeDown, "bj8muio9ov1wkkxg7ts1lqozc"),
+            ("finding", Kind::Finding, "manager-locked"),
+            ("service-down", Kind::ServiceDown, "shop"),
+            ("service-gone", Kind::ServiceGone, "queue"),
+        ] {
+            let hash = digest(&Key { kind, id: id.to_owned() });
+            assert_eq!(hash.to_string(), contract::line(&format!("hash of {word} {id}")));
+            told.push(hash);
+        }
+        told.sort_unstable();
+
+        let post = Post { instance: u64::MAX, is_manager: true, messages: 3, told, ..Post::default() };
+        let text = contract::line(&format!("notifier {NOTIFY_LABEL}"));
+        assert_eq!(serde_json::to_string(&post).unwrap(), text);
+        assert_eq!(serde_json::from_str::<Post>(&text.replace('}', r#","later":1}"#)).unwrap(), post);
+        assert_eq!(Board::new("ops").task, contract::line("notifier task"));
     }
 }
