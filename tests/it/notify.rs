@@ -18,6 +18,7 @@ use crate::harness::{
     GOSSIPCTL, Node, Output, Running, command, is_root, start_cluster, wait_all_ready, wait_for, wait_for_output,
 };
 use crate::monitoring::manager_whose_agent_says;
+use crate::released_programs::released_programs;
 use crate::sandbox::has_programs;
 use crate::skip::skip;
 
@@ -120,6 +121,16 @@ fn wait_for_messages(file: &Path, count: usize) -> Vec<Value> {
         let text = fs::read_to_string(file).unwrap_or_default();
         let messages = Vec::from_iter(text.lines().filter_map(|line| serde_json::from_str(line).ok()));
         if messages.len() >= count { Ok(messages) } else { Err(text) }
+    })
+}
+
+/// All messages, once one of them has this name in this section.
+#[track_caller]
+fn wait_for_entry(file: &Path, section: &str, name: &str) -> Vec<Value> {
+    wait_for(&format!("{name} in {section}"), || {
+        let messages = wait_for_messages(file, 0);
+        let mut entries = messages.iter().flat_map(|message| message[section].as_array().unwrap());
+        if entries.any(|entry| entry["name"] == name) { Ok(messages) } else { Err(format!("{messages:#?}")) }
     })
 }
 
@@ -228,6 +239,52 @@ fn second_notifier_of_a_node_with_the_same_name_ends_the_first_one() {
     wait_for_output(&node, &["endpoint", "ls"], "notify.ops");
     let _second = Running::start(&mut notifier(&node, &[], "true"));
     assert_eq!(wait_for("the first to end", || first.0.try_wait().unwrap().ok_or_else(String::new)).code(), Some(1));
+}
+
+/// A lone notifier has sent alerts about a node and two services. Then it is restarted right after its daemon, as a package upgrade does.
+fn upgrade_repeats_no_alert_and_resolves_each(earlier: &Path) {
+    let present = Path::new(GOSSIPCTL).parent().unwrap();
+    let mut nodes = start_cluster(&["a", "b", "c"]);
+    nodes[0].set_programs(earlier);
+    nodes[0].terminate_and_restart();
+    wait_all_ready(&Vec::from_iter(&nodes));
+    nodes[2].ctl(&["endpoint", "add", "ledger", "--port", "80", "--wait"]).ok();
+    end_service(&nodes[1], "queue");
+    nodes[2].kill();
+    wait_for_output(&nodes[0], &["status"], "node c has been down");
+
+    let file = nodes[0].dir().join("messages");
+    let script = format!("cat >>{}", file.display());
+    let first = Running::start(&mut notifier(&nodes[0], &[], &script));
+    let alert = wait_for_messages(&file, 1).remove(0);
+    assert_eq!(alert["subject"], "ops: node c is down; service ledger is down; service queue is gone");
+    wait_for_output(&nodes[1], &["endpoint", "ls", "--format", "json"], r#"\"messages\":1"#);
+
+    nodes[0].set_programs(present);
+    nodes[0].terminate_and_restart();
+    drop(first);
+    // This trouble is over before the new process has seen it.
+    nodes[1].ctl(&["endpoint", "add", "queue", "--port", "80"]).ok();
+    let _second = Running::start(&mut notifier(&nodes[0], &[], &script));
+    wait_for_entry(&file, "ended", "queue");
+    nodes[2].start();
+    wait_for_entry(&file, "ended", "c");
+    let messages = wait_for_entry(&file, "ended", "ledger");
+    let repeated = messages[1..].iter().flat_map(|message| message["new"].as_array().unwrap());
+    assert_eq!(repeated.filter(|entry| entry["kind"] != "daemon").count(), 0, "{messages:#?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn restart_of_daemon_and_notifier_repeats_no_alert_and_resolves_each() {
+    upgrade_repeats_no_alert_and_resolves_each(Path::new(GOSSIPCTL).parent().unwrap());
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn upgrade_from_the_released_notifier_repeats_no_alert_and_resolves_each() {
+    let Some(released) = released_programs() else { return };
+    upgrade_repeats_no_alert_and_resolves_each(&released);
 }
 
 #[test]

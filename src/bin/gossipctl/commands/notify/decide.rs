@@ -94,6 +94,8 @@ pub(super) struct Memory {
     /// The number of recent ends of a trouble, and the time of the last end.
     ends: BTreeMap<Key, (usize, Duration)>,
     shutdowns: BTreeMap<NodeId, Shutdown>,
+    /// Digests in the post of the process before this one that have no record yet.
+    inherited: BTreeSet<u32>,
     /// Digests in the posts of instances that are about an earlier outage. A notifier that hangs must not hide the next outage.
     spent: BTreeSet<(u64, u32)>,
     /// The number of messages in the last post of each instance.
@@ -114,6 +116,7 @@ pub(super) fn decide(
     peers: &[Peer],
 ) -> Option<News> {
     memory.follow_shutdowns(now, look);
+    memory.adopt(now, look, peers);
     memory.observe(now, look);
     // Without its daemon, a notifier hears no post. Without a sync, it has old posts.
     let peers = if look.standing == Standing::Well { peers } else { &[] };
@@ -147,6 +150,20 @@ fn wait_for_turn(trouble: &Trouble, peers: &[Peer], knows: impl Fn(&Post) -> boo
 }
 
 impl Record {
+    const fn new(trouble: Trouble, now: Duration) -> Self {
+        Self {
+            trouble,
+            absence: None,
+            begun: now,
+            ended: now,
+            counted_from: now,
+            is_excused: false,
+            told: None,
+            is_attempted: false,
+            listed_by: BTreeSet::new(),
+        }
+    }
+
     const fn is_over(&self) -> bool {
         matches!(self.absence, Some(Absence::Over(_)))
     }
@@ -161,9 +178,51 @@ impl Memory {
     /// The post of this notifier, without the fields that only its caller knows.
     pub(super) fn post(&self) -> Post {
         let shared = self.records.iter().filter(|(_, record)| record.told.is_some() && !record.trouble.is_own);
-        let mut told: Vec<_> = shared.take(TOLD_MAX).map(|(key, _)| digest(key)).collect();
+        let digests = shared.map(|(key, _)| digest(key)).chain(self.inherited.iter().copied());
+        let mut told: Vec<_> = digests.take(TOLD_MAX).collect();
         told.sort_unstable();
         Post { is_failing: self.failures > 0, messages: self.messages, told, ..Post::default() }
+    }
+
+    /// Takes over the open alerts of the process before this one, so that they are resolved, and not sent again.
+    pub(super) fn inherit(&mut self, former: &Post) {
+        self.inherited.extend(&former.told);
+    }
+
+    /// Whether the next look should have [`Look::containers`].
+    pub(super) fn lacks_names(&self) -> bool {
+        !self.inherited.is_empty()
+    }
+
+    /// Gives each inherited digest its record. After an upgrade, the daemon may need minutes to see the trouble again, or it may be over.
+    fn adopt(&mut self, now: Duration, look: &Look, peers: &[Peer]) {
+        if self.inherited.is_empty() {
+            return;
+        }
+
+        let mut candidates = look.troubles();
+        if look.standing == Standing::Well {
+            for (key, trouble) in look.possible_troubles() {
+                // A post also survives a reboot. Meanwhile another notifier may have resolved the alert.
+                let is_resolved_by = |Peer { post, is_live, .. }: &Peer| {
+                    *is_live
+                        && post.messages > 0
+                        && (post.is_manager || !trouble.is_of_tasks)
+                        && !post.lists(digest(&key))
+                };
+                if !peers.iter().any(is_resolved_by) {
+                    candidates.entry(key).or_insert(trouble);
+                }
+            }
+        }
+        for (key, trouble) in candidates {
+            if self.inherited.remove(&digest(&key)) {
+                self.records.entry(key).or_insert_with(|| Record::new(trouble, now)).told = Some(now);
+            }
+        }
+        if look.is_settled {
+            self.inherited.clear();
+        }
     }
 
     /// Notes the result of the command.
@@ -223,25 +282,14 @@ impl Memory {
             }
         }
         for (key, trouble) in present {
-            let record = Record {
-                trouble,
-                absence: None,
-                begun: now,
-                ended: now,
-                counted_from: now,
-                is_excused: false,
-                told: None,
-                is_attempted: false,
-                listed_by: BTreeSet::new(),
-            };
-            self.records.insert(key, record);
+            self.records.insert(key, Record::new(trouble, now));
         }
 
         let rebooting = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.announced + SHUTDOWN);
         let rebooting: Vec<_> = rebooting.map(|(id, _)| id).collect();
-        for (key, record) in &mut self.records {
+        for record in self.records.values_mut() {
             let nodes = &record.trouble.nodes;
-            let may_be_anywhere = key.kind == Kind::ServiceDown && nodes.is_empty();
+            let may_be_anywhere = record.trouble.is_of_tasks;
             record.is_excused = rebooting.iter().any(|id| may_be_anywhere || nodes.contains(id));
         }
     }

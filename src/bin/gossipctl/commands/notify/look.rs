@@ -52,6 +52,8 @@ pub(super) struct Trouble {
     pub nodes: Vec<NodeId>,
     /// No other notifier sees it.
     pub is_own: bool,
+    /// It is about a service of containers, which only managers see.
+    pub is_of_tasks: bool,
 }
 
 /// What a look says about a trouble that it does not show.
@@ -87,6 +89,8 @@ pub(super) struct Look {
     pub findings: Vec<Finding>,
     pub members: BTreeMap<NodeId, Member>,
     pub services: ServicesReport,
+    /// The names of all services of containers. Only a notifier that has just restarted asks for them.
+    pub containers: Vec<String>,
 }
 
 impl Standing {
@@ -115,7 +119,11 @@ impl Look {
         let mut all = BTreeMap::new();
         let mut add = |kind, id: &str, name: &str, predicate: &str, detail: &str, nodes: Vec<NodeId>, is_own| {
             let (name, predicate, detail) = (name.to_owned(), predicate.to_owned(), detail.to_owned());
-            all.insert(Key { kind, id: id.to_owned() }, Trouble { name, predicate, detail, nodes, is_own });
+            let is_of_tasks = kind == Kind::ServiceDown && nodes.is_empty();
+            all.insert(
+                Key { kind, id: id.to_owned() },
+                Trouble { name, predicate, detail, nodes, is_own, is_of_tasks },
+            );
         };
         let own = || Vec::from_iter(self.me);
 
@@ -176,6 +184,37 @@ impl Look {
         all
     }
 
+    /// The troubles that the listed nodes and services could have. A post has only hashes, and these give them their names.
+    pub(super) fn possible_troubles(&self) -> BTreeMap<Key, Trouble> {
+        let mut all = BTreeMap::new();
+        let mut add = |kind, id: &str, name: &str, predicate: &str, nodes, is_of_tasks| {
+            let trouble = Trouble {
+                name: name.to_owned(),
+                predicate: predicate.to_owned(),
+                detail: String::new(),
+                nodes,
+                is_own: false,
+                is_of_tasks,
+            };
+            all.insert(Key { kind, id: id.to_owned() }, trouble);
+        };
+        for member in self.members.values() {
+            let id = member.id.to_string();
+            add(Kind::NodeDown, &id, member.hostname.as_ref().unwrap_or(&id), "is down", vec![member.id], false);
+        }
+        for code in SHARED {
+            add(Kind::Finding, code.word(), code.word(), &format!("is found on {}", self.host), Vec::new(), false);
+        }
+        for name in &self.containers {
+            add(Kind::ServiceDown, name, name, "is down", Vec::new(), true);
+        }
+        for RegisteredService { name, failed, .. } in self.services.registered.iter().flatten() {
+            add(Kind::ServiceDown, name, name, "is down", failed.clone(), false);
+            add(Kind::ServiceGone, name, name, "is gone", Vec::new(), false);
+        }
+        all
+    }
+
     /// What has become of a trouble that [`Self::troubles`] no longer has.
     pub(super) fn absence(&self, key: &Key, last: &Trouble) -> Absence {
         let is_seen = match self.standing {
@@ -194,7 +233,7 @@ impl Look {
                 None if self.is_settled => over("is no longer listed"),
                 Some(_) | None => Absence::Unknown,
             },
-            Kind::ServiceDown if last.nodes.is_empty() => self.absence_of_tasks(&key.id),
+            Kind::ServiceDown if last.is_of_tasks => self.absence_of_tasks(&key.id),
             Kind::ServiceDown | Kind::ServiceGone => self.absence_of_endpoints(key),
         }
     }

@@ -211,7 +211,7 @@ mod tests {
     fn item(kind: Kind, name: &str, predicate: &str, detail: &str) -> Item {
         let (name, predicate, detail) = (name.to_owned(), predicate.to_owned(), detail.to_owned());
         let key = Key { kind, id: name.clone() };
-        let trouble = Trouble { name, predicate, detail, nodes: Vec::new(), is_own: false };
+        let trouble = Trouble { name, predicate, detail, nodes: Vec::new(), is_own: false, is_of_tasks: false };
         Item { key, trouble, lasted: Duration::from_secs(300), is_known: true }
     }
 

@@ -25,6 +25,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use gossipd_core::reserved::SERVICES;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -108,7 +109,7 @@ pub(crate) async fn run(socket: &Path, args: &NotifyArgs) -> Result<Outcome, Fai
     // The daemon may be away from the start.
     let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
     if args.test {
-        let host = ask(socket).await.map_or(host, |answers| answers.look.host);
+        let host = ask(socket, false).await.map_or(host, |answers| answers.look.host);
         let sent = send(&args.command, &Message::test(&args.name, &host)).await;
         return sent
             .map(|()| Outcome::default())
@@ -145,7 +146,7 @@ struct Answers {
     disabled: Vec<Endpoint>,
 }
 
-async fn ask(socket: &Path) -> Result<Answers, String> {
+async fn ask(socket: &Path, with_containers: bool) -> Result<Answers, String> {
     let asked = async {
         let client = Client::connect(socket).await?;
         let status = client.status().await?;
@@ -157,6 +158,9 @@ async fn ask(socket: &Path) -> Result<Answers, String> {
             let members = client.members(&MemberFilter::default()).await?.members;
             look.members = members.into_iter().map(|member| (member.id, member)).collect();
             look.services = client.services_report().await?;
+            if with_containers {
+                look.containers = containers(&client).await?;
+            }
             // Last, so that the posts are as new as can be.
             let filter = EndpointFilter {
                 network: Some(HOST_NETWORK.to_owned()),
@@ -171,6 +175,15 @@ async fn ask(socket: &Path) -> Result<Answers, String> {
         Ok(answers) => answers.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no answer within {} s", LOOK_DEADLINE.as_secs())),
     }
+}
+
+/// The names of the services of containers.
+async fn containers(client: &Client) -> Result<Vec<String>, ClientError> {
+    let specs = client.specs().await?.specs;
+    let registers = specs.iter().filter(|spec| spec.field == "register" && spec.value.is_some());
+    let names = registers.filter_map(|spec| spec.key.as_ref()?.strip_prefix(SERVICES));
+    // The registers below a name hold the pieces of its spec.
+    Ok(names.filter(|name| !name.contains('/')).map(str::to_owned).collect())
 }
 
 struct Notifier<'a> {
@@ -191,9 +204,10 @@ impl Notifier<'_> {
     async fn follow(mut self, socket: &Path, host: String) -> Failure {
         let mut last = Look { host, ..Look::default() };
         let mut well_since = None;
+        let mut has_inherited = false;
         while !self.board.is_superseded().await {
             let asked = Instant::now();
-            let (client, mut look, disabled) = match ask(socket).await {
+            let (client, mut look, disabled) = match ask(socket, self.memory.lacks_names()).await {
                 Ok(Answers { client, look, disabled }) => (Some(client), look, disabled),
                 Err(error) => {
                     if !matches!(last.standing, Standing::Away(_)) {
@@ -211,6 +225,9 @@ impl Notifier<'_> {
             look.is_settled = well_since.is_some_and(|since| since.elapsed() >= SETTLED);
             self.pulse.send_modify(|pulse| pulse.does_daemon_answer = client.is_some());
 
+            if client.is_some() && !std::mem::replace(&mut has_inherited, true) {
+                self.memory.inherit(&self.board.former(&disabled, look.me).unwrap_or_default());
+            }
             self.step(client.as_ref(), &look, &disabled).await;
             if let Some(client) = &client {
                 self.report(client).await;

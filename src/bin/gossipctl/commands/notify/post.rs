@@ -77,14 +77,12 @@ pub(super) struct Board {
     task: String,
     /// The post in force, and the task that holds its lease. That task ends with `true` if another program has taken the endpoint.
     held: Option<(Post, JoinHandle<bool>)>,
-    /// The post of the process before this one, which outlasts it by the grace time of its lease.
-    former: Option<Post>,
     is_forbidden: bool,
 }
 
 impl Board {
     pub(super) fn new(name: &str) -> Self {
-        Self { task: format!("{NOTIFY_TASK_PREFIX}{name}"), held: None, former: None, is_forbidden: false }
+        Self { task: format!("{NOTIFY_TASK_PREFIX}{name}"), held: None, is_forbidden: false }
     }
 
     fn post_of(&self, endpoint: &Endpoint) -> Option<Post> {
@@ -94,24 +92,23 @@ impl Board {
         serde_json::from_str(endpoint.labels.get(NOTIFY_LABEL)?).ok()
     }
 
+    /// The post of the process before this one. It stays for the grace time of its lease, or until this process publishes.
+    pub(super) fn former(&self, endpoints: &[Endpoint], me: Option<NodeId>) -> Option<Post> {
+        endpoints.iter().filter(|endpoint| Some(endpoint.node) == me).find_map(|endpoint| self.post_of(endpoint))
+    }
+
     /// The other notifiers among these endpoints.
-    pub(super) fn peers(&mut self, endpoints: &[Endpoint], look: &Look, own: &Post) -> Vec<Peer> {
+    pub(super) fn peers(&self, endpoints: &[Endpoint], look: &Look, own: &Post) -> Vec<Peer> {
         if self.is_forbidden {
             return Vec::new();
         }
         let mut peers = Vec::new();
         for endpoint in endpoints {
             let Some(post) = self.post_of(endpoint) else { continue };
-            let Some(me) = look.me.filter(|me| *me != endpoint.node) else {
-                if post.instance != own.instance {
-                    self.former = Some(Post { is_sending: false, ..post });
-                }
-                continue;
-            };
+            let Some(me) = look.me.filter(|me| *me != endpoint.node) else { continue };
             let is_live = look.members.get(&endpoint.node).is_some_and(|member| member.status.is_up());
             peers.push(Peer { is_ahead: post.rank(endpoint.node) < own.rank(me), is_live, post });
         }
-        peers.extend(self.former.clone().map(|post| Peer { post, is_live: true, is_ahead: false }));
         peers
     }
 

@@ -34,7 +34,13 @@ fn look(world: &World, node: &str) -> Look {
         "away" => Standing::Away("refused".to_owned()),
         _ => Standing::Well,
     };
-    let mut look = Look { host: node.to_owned(), me: Some(id(node)), is_settled: true, standing, ..Look::default() };
+    let mut look = Look {
+        host: node.to_owned(),
+        me: Some(id(node)),
+        is_settled: standing == Standing::Well,
+        standing,
+        ..Look::default()
+    };
     if state("daemon") == "away" {
         return look;
     }
@@ -74,6 +80,7 @@ fn look(world: &World, node: &str) -> Look {
     }
     let unknown = (state("shop") == "unknown").then_some("a worker");
     let report = json!({ "unknown": unknown, "as_wanted": 0, "exempt": 0, "not_judged": 0, "rows": rows, "gone": gone, "registered": registered });
+    look.containers.push("shop".to_owned());
     look.services = serde_json::from_value(report).unwrap();
     look
 }
@@ -90,7 +97,7 @@ fn started(node: &'static str, at: u64) -> Notifier {
     Notifier { node, started: at, memory: Memory::default(), post }
 }
 
-/// Each step of a story is `SECOND NAME=STATE…`. `notifier@NODE` is `broken`, `hangs`, `runs` or `restarts`. A notifier ends with its
+/// Each step of a story is `SECOND NAME=STATE…`. `notifier@NODE` is `absent`, `broken`, `hangs`, `runs` or `restarts`. A notifier ends with its
 /// node, and starts with it. Returns `SECOND SENDER SUBJECT` for each message.
 fn play(story: &str, seconds: u64) -> Vec<String> {
     let mut steps = story.split(", ").map(|step| step.split_once(' ').unwrap()).peekable();
@@ -116,9 +123,10 @@ fn play(story: &str, seconds: u64) -> Vec<String> {
                 continue;
             }
             match world.get(&own_state).map(String::as_str) {
-                Some("hangs") => continue,
+                Some("absent" | "hangs") => continue,
                 Some("restarts") => {
-                    notifiers[place] = started(node, second);
+                    let former = std::mem::replace(&mut notifiers[place], started(node, second));
+                    notifiers[place].memory.inherit(&former.post);
                     world.remove(&own_state);
                 }
                 _ => {}
@@ -126,7 +134,10 @@ fn play(story: &str, seconds: u64) -> Vec<String> {
 
             let look = &looks[place];
             let rank = |notifier: &Notifier| (notifier.post.is_failing, notifier.node);
-            let peers = notifiers.iter().filter(|other| other.node != node).map(|other| Peer {
+            let is_there = |other: &&Notifier| {
+                world.get(&format!("notifier@{}", other.node)).is_none_or(|state| state != "absent")
+            };
+            let peers = notifiers.iter().filter(|other| other.node != node).filter(is_there).map(|other| Peer {
                 post: other.post.clone(),
                 is_live: look.members.get(&id(other.node)).is_some_and(|member| member.status.is_up()),
                 is_ahead: rank(other) < rank(&notifiers[place]),
@@ -321,10 +332,52 @@ const UNKNOWN: &[Row] = &[
     ("a manager that is down is one incident", "100 a=down finding=managers-down", 200, &["110 b: node a is down"]),
 ];
 
+const RESTARTS: &[Row] = &[
+    (
+        "a lone notifier restarts twice, while the agent needs minutes to judge again",
+        "1 notifier@b=absent notifier@c=absent, 100 shop=down, 200 notifier@a=restarts shop=unknown, 230 notifier@a=restarts, 400 shop=down, 500 shop=well",
+        600,
+        &["110 a: service shop is down", "510 a: service shop is no longer down"],
+    ),
+    (
+        "troubles end before the restarted notifier has seen them",
+        "1 notifier@b=absent notifier@c=absent, 100 d=down s1=down s2=gone shop=down, 200 notifier@a=restarts daemon=unsynced, 205 daemon=well d=ready s1=ready s2=ready shop=well",
+        300,
+        &[
+            "110 a: node d is down; services s1, shop are down; service s2 is gone",
+            "215 a: node d is back; services s1, s2 are up again; service shop is no longer down",
+        ],
+    ),
+    (
+        "the notifier of an isolated node restarts",
+        "1 notifier@b=absent notifier@c=absent, 100 d=down, 200 daemon=isolated notifier@a=restarts, 212 daemon=well, 300 d=ready",
+        400,
+        &["110 a: node d is down", "310 a: node d is back"],
+    ),
+    (
+        "all notifiers restart at once, and one of them resolves the alert",
+        "100 s1=down, 200 notifier@a=restarts notifier@b=restarts notifier@c=restarts s1=starting, 220 s1=ready",
+        400,
+        &["110 a: service s1 is down", "230 a: service s1 is up again"],
+    ),
+    (
+        "another notifier has resolved the alert while the sender was off",
+        "100 s1=down, 150 a=down, 200 s1=ready, 300 a=ready, 400 s1=down",
+        500,
+        &[
+            "110 a: service s1 is down",
+            "160 b: node a is down",
+            "210 b: service s1 is up again",
+            "310 b: node a is back",
+            "410 a: service s1 is down",
+        ],
+    ),
+];
+
 #[test]
 fn each_story_gives_its_messages() {
     let mut faults = Vec::new();
-    for (shows, story, seconds, expected) in [ONE_INCIDENT, ONE_SENDER, UNKNOWN].concat() {
+    for (shows, story, seconds, expected) in [ONE_INCIDENT, ONE_SENDER, UNKNOWN, RESTARTS].concat() {
         let sent = play(story, seconds);
         if sent != expected {
             faults.push(format!("{shows}: {sent:#?}"));
