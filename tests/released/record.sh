@@ -1,7 +1,7 @@
 #!/bin/bash
 # Records what the programs of a released version store, answer and print. README.md lists the files.
 #
-#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.8.0/bin 0.8.0
+#   record.sh PROGRAMS FOLDER     for example: record.sh ~/gossipd-0.9.0/bin 0.9.0
 #
 # Needs root, a loop device, e2fsprogs, curl, jq, iproute2, nftables, conntrack, iptables, busybox (static), docker-registry, Docker with its client,
 # wireguard-tools, and without WireGuard in the kernel wireguard-go. Takes five minutes.
@@ -451,11 +451,25 @@ await "get 5 /v1/status | grep 'both copies are sealed'"
 manager service create --detach --name once --constraint node.hostname==swarm6 --restart-condition none busybox /busybox sleep 1
 await "grep -e -c $group/5/state/past.json && get 5 /v1/specs | grep ' -c'"
 await "grep far $group/5/state/volumes.json"
+# Outages: a service that is gone, and a service whose only endpoint is on the node that fails. A notifier sends alerts for both.
+ctl 5 endpoint add queue --port 5672
+ctl 6 endpoint add ledger --port 5432
+await "get 5 /v1/status/services | jq -e '[.registered[] | select(.state == \"ready\") | .name] == [\"ledger\", \"queue\"]'"
+gossipctl --socket $run/5/socket notify --for 1s ops -- sh -c 'cat >>notify.ndjson' 2>$run/5/notifier &
+notifier=$!
+get 5 /v1/endpoints/queue/remove -X POST
 kill -9 "${pid[6]}"
 await "get 5 /v1/endpoints | grep absent"
 await "manager service ps --no-trunc far | grep waits"
+await "grep ledger $run/5/state/outages.json && grep queue $run/5/state/outages.json"
+await "grep service-gone notify.ndjson && grep node-down notify.ndjson && grep ledger notify.ndjson"
+await "get 5 /v1/endpoints/notify.ops | jq -e '.labels[\"notify.post\"] | fromjson | .messages > 0 and (.is_sending | not)'"
 group_api() { request $run/5/socket group/api.ndjson GET "/v1/$1"; }
-for path in self members specs networks endpoints ca join-tokens cluster/founder-token status/volumes; do group_api $path; done
+for path in self members specs networks endpoints ca join-tokens cluster/founder-token status/volumes status/services \
+  endpoints/notify.ops; do
+  group_api $path
+done
+kill $notifier
 asked=5 output gossipctl-service volume ls
 kill "${pid[5]}"
 wait "${pid[5]}"

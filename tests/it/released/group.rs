@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::recorded::{answer, copy_folder, groups, is_before, lost, read};
-use crate::harness::{Node, wait_for, wait_for_output, wait_for_token, with_fixed_port};
+use crate::harness::{GOSSIPCTL, Node, Running, command, wait_for, wait_for_output, wait_for_token, with_fixed_port};
 
 /// Starts a node with a copy of a recorded state directory.
 fn start(group: &Path, state: &str) -> Node {
@@ -49,6 +50,58 @@ fn service_that_was_disabled_in_a_released_version_stays_disabled() {
         node.start();
         wait_for_output(&node, &["endpoint", "ls"], "later");
         assert_eq!(node.get("/v1/endpoints/held").json()["state"], "disabled");
+    }
+}
+
+/// Starts the founder as if its outages had begun just now, as they expire. A worker joins, so that it is not isolated.
+fn start_in_outage(group: &Path) -> [Node; 2] {
+    let mut founder = with_fixed_port(Node::new("swarm5"));
+    copy_folder(&group.join("founder"), &founder.state_dir());
+
+    let stored: Value = serde_json::from_str(&read(group, "founder/outages.json")).unwrap();
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().to_string();
+    for file in ["outages.json", "contacts.json"] {
+        let mut text = read(&group.join("founder"), file);
+        for time in [&stored["down"][0]["since_ms"], &stored["gone"][0]["at_ms"]] {
+            text = text.replace(&time.to_string(), &now_ms);
+        }
+        fs::write(founder.state_dir().join(file), text).unwrap();
+    }
+    founder.start();
+
+    let worker = Node::started("worker");
+    worker.try_join(read(group, "worker-token").trim(), &[&founder.addr().to_string()]).ok();
+    [founder, worker]
+}
+
+fn post_of(endpoint: &Value) -> Value {
+    serde_json::from_str(endpoint["labels"]["notify.post"].as_str().unwrap_or("null")).unwrap()
+}
+
+#[test]
+fn outages_of_a_released_version_are_listed_and_a_notifier_gives_them_the_same_hashes() {
+    for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.9.0")) {
+        let [founder, _worker] = start_in_outage(group);
+        wait_for("the recorded outages", || {
+            let [old, new] = [answer(group, "/v1/status/services"), founder.get("/v1/status/services").json()];
+            let down = |report: &Value| {
+                let rows = report["rows"].as_array().unwrap().iter();
+                Vec::from_iter(rows.filter(|row| row["name"] == "ledger").map(|row| row["state"].clone()))
+            };
+            assert_eq!(down(&old), ["down"]);
+            let lost = lost(&old["gone"], &new["gone"], &["for_s", "what", "remedy"]);
+            if lost.is_empty() && down(&new) == ["down"] { Ok(()) } else { Err(format!("{lost:?} {new}")) }
+        });
+
+        let old = post_of(&answer(group, "/v1/endpoints/notify.ops"));
+        let mut notify = command(GOSSIPCTL);
+        notify.env("GOSSIPD_SOCKET", founder.socket()).args(["notify", "--for", "1s", "ops", "--", "true"]);
+        let _notifier = Running(notify.spawn().unwrap());
+        wait_for("the recorded hashes in a new post", || {
+            let new = post_of(&founder.get("/v1/endpoints/notify.ops").json());
+            let lost = lost(&old, &new, &["instance", "messages"]);
+            if lost.is_empty() && new["instance"] != old["instance"] { Ok(()) } else { Err(format!("{lost:?} {new}")) }
+        });
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2` to `client_0_8`, `client_fields` | programs that use the released client compile |
+//! | `client`, `client_0_2` to `client_0_9`, `client_fields` | programs that use the released client compile |
 //! | `group` | tokens of `prepare`, founders and locked managers go on working |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
@@ -17,6 +17,7 @@ mod client_0_5;
 mod client_0_6;
 mod client_0_7;
 mod client_0_8;
+mod client_0_9;
 mod client_fields;
 mod group;
 mod openapi;
@@ -34,7 +35,7 @@ use gossipd::api::{
     InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveOutcome, LeaveRequest, Member,
     Members, Metadata, Network, Networks, Problem, ProfileStatus, PrometheusTargets, RegisterRequest, RegisterResponse,
     RegistersRequest, RegistersResponse, RemoveRequest, RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo,
-    ServicesStatus, SpecEntry, Specs, StatusReport, UnlockKey, UpdateRequest, UpdateResponse, VolumesStatus,
+    ServicesReport, SpecEntry, Specs, StatusReport, UnlockKey, UpdateRequest, UpdateResponse, VolumesStatus,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -75,7 +76,7 @@ fn exchange<Request: DeserializeOwned, Answer: DeserializeOwned + Serialize>(
 const TYPES: &[(&str, Check)] = &[
     ("GET /v1/self", exchange::<(), SelfInfo>),
     ("GET /v1/status", exchange::<(), StatusReport>),
-    ("GET /v1/status/services", exchange::<(), ServicesStatus>),
+    ("GET /v1/status/services", exchange::<(), ServicesReport>),
     ("GET /v1/status/profile", exchange::<(), ProfileStatus>),
     ("GET /v1/status/volumes", exchange::<(), VolumesStatus>),
     ("GET /v1/applied", exchange::<(), EndpointAcks>),

@@ -5,19 +5,23 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-/// The folders of all released versions.
+/// The folders of all released versions, the oldest first.
 pub fn versions() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("released");
     let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut versions: Vec<_> = entries.filter(|path| path.is_dir()).collect();
-    versions.sort();
+    versions.sort_by_key(|version| numbers(version.file_name().unwrap().to_str().unwrap()));
     assert!(!versions.is_empty());
     versions
 }
 
+/// As text, 0.10.0 would come before 0.9.0.
+fn numbers(version: &str) -> Vec<u32> {
+    version.split('.').map(|number| number.parse().unwrap()).collect()
+}
+
 /// Whether the folder is that of an earlier version than `release`, such as "0.3.0".
 pub fn is_before(version: &Path, release: &str) -> bool {
-    let numbers = |text: &str| text.split('.').map(|number| number.parse().unwrap()).collect::<Vec<u32>>();
     numbers(version.file_name().unwrap().to_str().unwrap()) < numbers(release)
 }
 
