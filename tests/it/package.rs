@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _}
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use tempfile::TempDir;
+use testkit::packages::Packages;
 
 use crate::harness::{GOSSIPCTL, GOSSIPD, Output, command, wait_for};
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs, missing_programs};
@@ -17,25 +17,10 @@ pub(crate) const PROGRAMS: &[&str] =
 pub(crate) const CHANGED_DIRS: &[&str] = &["/etc", "/usr", "/var"];
 
 /// The package with the programs under test. It is built once for all tests.
-pub(crate) static PACKAGE: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
-    let dir = tempfile::tempdir().unwrap();
-    // cargo-deb takes the programs from `release`.
-    let release = dir.path().join("release");
-    generate(&release.join("dist"));
-    Output::of(command("sh").args(["-c", "gzip -9n \"$0\"/*.1"]).arg(release.join("dist/man"))).ok();
-    for program in [GOSSIPD, GOSSIPCTL] {
-        let to = release.join(Path::new(program).file_name().unwrap());
-        Output::of(command("strip").args(["-o", to.to_str().unwrap(), program])).ok();
-    }
-    let package = dir.path().join("gossipd.deb");
-    let mut cargo_deb = command("cargo-deb");
-    cargo_deb.args(["deb", "--no-build", "--offline", "--fast", "--quiet", "--output"]).arg(&package);
-    // Far quicker than the compressor in a debug build of cargo-deb.
-    cargo_deb.args(["--compress-type", "gzip", "--compress-system"]);
-    cargo_deb.env("CARGO_TARGET_DIR", dir.path()).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let built = Output::of(&mut cargo_deb);
-    assert_eq!(built.code, 0, "{built:#?}");
-    (dir, package)
+pub(crate) static PACKAGE: LazyLock<(Packages, PathBuf)> = LazyLock::new(|| {
+    let packages = Packages::present(Path::new(GOSSIPD).parent().unwrap(), &["gossipd"]);
+    let file = packages.file("gossipd");
+    (packages, file)
 });
 
 /// Writes the manual pages and completions of both programs, as `deploy/build-packages.sh` does.

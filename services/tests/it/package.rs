@@ -1,9 +1,8 @@
 //! The Debian package: installation, and removal of what the agent has set up.
 
-use std::path::Path;
-use std::process::Command;
+use testkit::packages::Packages;
 
-use crate::cluster::unmet_requirement;
+use crate::cluster::{present_programs, unmet_requirement};
 use crate::hosts::Namespace;
 use crate::skip::skip;
 
@@ -15,15 +14,8 @@ fn package_installs_upgrades_and_removes_cleanly() {
     }
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let program = env!("CARGO_BIN_EXE_gossipctl-service");
-    std::fs::create_dir(dir.join("release")).unwrap();
-    let stripped = Command::new("strip").arg("-o").arg(dir.join("release/gossipctl-service")).arg(program).status();
-    assert!(stripped.unwrap().success());
-    let mut build = Command::new("cargo-deb");
-    build.args(["deb", "--no-build", "--offline", "--fast", "--quiet", "--output"]).arg(dir.join("package.deb"));
-    build.env("CARGO_TARGET_DIR", dir).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")));
-    let built = build.output().unwrap();
-    assert!(built.status.success(), "{built:?}");
+    let packages = Packages::present(present_programs(), &["gossipd-services"]);
+    std::fs::copy(packages.file("gossipd-services"), dir.join("package.deb")).unwrap();
 
     let host = Namespace::new().unwrap();
     let shown = dir.display();

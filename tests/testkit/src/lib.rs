@@ -8,6 +8,7 @@
 //! | `fake` | the HTTP server of all fake daemons |
 //! | `contract` | the bytes between the daemon and the services agent |
 //! | `released` | what released versions stored, answered and printed |
+//! | `packages` | the Debian packages of the programs under test, and of the released version |
 //! | `turn` | which tests run at the same time |
 //! | `services` | hosts with the agent of services, Docker Engines, and load |
 //!
@@ -32,6 +33,8 @@ pub mod fake;
 pub mod hosts;
 pub mod http;
 pub mod launch;
+#[cfg(feature = "tests")]
+pub mod packages;
 #[cfg(feature = "tests")]
 pub mod released;
 pub mod released_programs;
