@@ -172,6 +172,9 @@ add_repository() {
   put "$work/gossipd.list" "$sources" 644
 }
 
+# ACTION, for the running units of gossipctl.
+client_units() { systemctl "$1" 'gossipd-notify@*' 'gossipd-render@*' 'gossipd-answer@*' gossipd-consul.service; }
+
 # The tarball has the files of each package. Files in /etc belong to the operator.
 copy_files() {
   root=$work/$tarball/packages/$1
@@ -183,11 +186,13 @@ copy_files() {
   done
   # The tarball of 0.7.0 had this drop-in. It would replace an operator's value.
   [ "$1" != gossipd ] || rm -f /usr/lib/systemd/system/system.slice.d/10-gossipd.conf
+  [ "$1" != gossipd ] || mkdir -p /etc/gossipd/notify /etc/gossipd/render /etc/gossipd/answer
   systemd-sysusers "$1.conf"
   [ "$1" != gossipd ] || systemd-tmpfiles --create gossipd.conf
   systemctl daemon-reload
   systemctl enable --quiet "$1"
   systemctl restart "$1"
+  [ "$1" != gossipd ] || client_units try-restart || warn "a unit of gossipd has not restarted: 'systemctl --failed' names it"
   sed -i "/^version-of-$1 /d" "$added"
   remember "version-of-$1 $version"
 }
@@ -624,6 +629,7 @@ remove_package() {
   if has apt-get; then
     apt_get remove "$1" || fail "cannot remove $1; correct that, and run $again"
   elif [ "$1" = gossipd ]; then
+    client_units stop || true
     systemctl disable --quiet --now gossipd || true
     ip link delete gossip0 2>/dev/null || true
   else

@@ -24,10 +24,10 @@ unshare --mount --pid --ipc --cgroup --fork --kill-child sh /run/boot.sh </dev/n
 echo $! >/run/systemd.pid
 ";
 
-struct Machine(Sandbox);
+pub(crate) struct Machine(pub Sandbox);
 
 impl Machine {
-    fn boot() -> Self {
+    pub(crate) fn boot() -> Self {
         let sandbox = Sandbox::new(CHANGED_DIRS, DROPLET);
         sandbox.sh(BOOT).ok();
         let machine = Self(sandbox);
@@ -41,7 +41,7 @@ impl Machine {
         machine
     }
 
-    fn sh(&self, script: &str) -> Output {
+    pub(crate) fn sh(&self, script: &str) -> Output {
         let first = "unshare=$(cat /run/systemd.pid); first=$(cat /proc/$unshare/task/$unshare/children)";
         let enter = "exec nsenter --target $first --mount --pid --ipc --cgroup sh -c \"$0\"";
         Output::of(self.0.command("sh").args(["-c", &format!("{first}; {enter}"), script]))

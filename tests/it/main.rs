@@ -53,6 +53,7 @@ mod networks;
 mod notify;
 mod obstacles;
 mod package;
+mod package_upgrade;
 mod page;
 mod power_cuts;
 mod pressure;

@@ -1,0 +1,226 @@
+//! Upgrades, downgrades and removals of both Debian packages under a real systemd, while their units are in use.
+
+use std::path::Path;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+use testkit::packages::{BOTH, Packages};
+use testkit::released_programs::released_programs;
+
+use crate::boot::Machine;
+use crate::harness::{GOSSIPD, wait_for};
+use crate::package::PROGRAMS;
+use crate::sandbox::can_use_namespaces;
+use crate::skip::skip;
+
+static PRESENT: LazyLock<Packages> = LazyLock::new(|| Packages::present(programs(), BOTH));
+static RELEASED: LazyLock<Option<Packages>> = LazyLock::new(|| Some(Packages::released(&released_programs()?)));
+
+/// One instance of each unit that runs `gossipctl`.
+const UNITS: [&str; 4] = ["gossipd-notify@ops", "gossipd-render@hosts", "gossipd-answer@disk", "gossipd-consul"];
+
+/// Forms a cluster, and starts [`UNITS`]. The notifier `paused` is enabled but stopped. `render@lost` runs, but cannot start again.
+const SET_UP: &str = r#"set -e
+gossipctl init --advertise-addr eth1
+cd /etc/gossipd
+printf '#!/bin/sh\ncat >>/var/messages\n' | tee notify/ops notify/paused answer/disk
+chmod 700 notify/* answer/*
+echo 'OPTIONS=--for 1s' >notify/ops.env
+touch /var/messages
+for name in hosts lost; do printf 'TEMPLATE=hosts\nOUTPUT=/run/%s\nCOMMAND=true\n' $name >render/$name.env; done
+systemctl enable --quiet gossipd-notify@paused
+systemctl enable --quiet --now gossipd-notify@ops gossipd-render@hosts gossipd-render@lost gossipd-answer@disk gossipd-consul
+rm render/lost.env"#;
+
+/// What the engine does for a task that mounts the socket.
+const MOUNT_SOCKET: &str = "touch /var/task.sock && mount --bind /run/gossipd-services/docker.sock /var/task.sock";
+
+fn programs() -> &'static Path {
+    Path::new(GOSSIPD).parent().unwrap()
+}
+
+fn can_run() -> bool {
+    if !programs().join("gossipctl-service").exists() {
+        skip("needs the services agent: cargo test --workspace --test it");
+        return false;
+    }
+    can_use_namespaces(&[PROGRAMS, &["systemctl", "curl", "git"]].concat())
+}
+
+/// Boots a machine without a Docker Engine. The agent answers for the cluster all the same.
+fn boot() -> Machine {
+    let machine = Machine::boot();
+    machine.sh("echo OPTIONS=--docker=/run/engine >/etc/default/gossipd-services").ok();
+    machine.sh("for unit in docker.service docker.socket; do ln -sf /dev/null /etc/systemd/system/$unit; done").ok();
+    machine
+}
+
+/// Returns what dpkg has printed to stderr.
+#[track_caller]
+fn dpkg(machine: &Machine, arguments: &str) -> String {
+    let done = machine.sh(&format!("dpkg {arguments}"));
+    assert_eq!(done.code, 0, "{done:#?}");
+    done.stderr
+}
+
+#[track_caller]
+fn install(machine: &Machine, packages: &Packages) -> String {
+    for name in BOTH {
+        std::fs::copy(packages.file(name), machine.0.path(&format!("/var/{name}.deb"))).unwrap();
+    }
+    dpkg(machine, "--install /var/gossipd.deb /var/gossipd-services.deb")
+}
+
+fn ask_socket(machine: &Machine, socket: &str) -> Result<(), String> {
+    let answer = machine.sh(&format!("curl -sS --max-time 5 --unix-socket {socket} http://docker/v1.41/nodes"));
+    if answer.stdout.contains("ManagerStatus") { Ok(()) } else { Err(format!("{answer:?}")) }
+}
+
+fn mount_socket(machine: &Machine) {
+    wait_for("the agent", || ask_socket(machine, "/run/gossipd-services/docker.sock"));
+    machine.sh(MOUNT_SOCKET).ok();
+}
+
+fn state(machine: &Machine, unit: &str) -> String {
+    machine.sh(&format!("systemctl is-active {unit}")).stdout.trim_end().to_owned()
+}
+
+/// The file of a unit's process. It ends with "(deleted)" if a package has replaced it since the start.
+fn program_of(machine: &Machine, unit: &str) -> String {
+    let link = format!("readlink /proc/$(systemctl show --property=MainPID --value {unit})/exe");
+    machine.sh(&link).stdout.trim_end().to_owned()
+}
+
+#[track_caller]
+fn wait_for_units_with_the_installed_program(machine: &Machine) {
+    for unit in UNITS {
+        wait_for(unit, || match program_of(machine, unit).as_str() {
+            "/usr/bin/gossipctl" => Ok(()),
+            other => Err(format!("it runs '{other}'")),
+        });
+    }
+}
+
+/// The names in the new alerts of all messages.
+fn alerts(machine: &Machine) -> Vec<String> {
+    let text = machine.sh("cat /var/messages").ok();
+    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let new = messages.flat_map(|message| message["new"].as_array().unwrap().clone());
+    new.map(|alert| alert["name"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Lets a service disappear, and waits for its alert. By then, the notifier has also sent any alert that was due before.
+fn lose_service(machine: &Machine, name: &str) {
+    let api = "curl -fsS --unix-socket /run/gossipd/gossipd.sock http://gossipd/v1";
+    machine.sh(&format!("gossipctl endpoint add {name} --port 80")).ok();
+    wait_for("the service", || {
+        let services = machine.sh(&format!("{api}/status/services")).stdout;
+        if services.contains(&format!(r#""name":"{name}","state":"ready""#)) { Ok(()) } else { Err(services) }
+    });
+
+    machine.sh(&format!("{api}/endpoints/{name}/remove -X POST")).ok();
+    wait_for("the alert", || {
+        let log = || machine.sh("journalctl --no-pager --unit gossipd-notify@ops").stdout;
+        if alerts(machine).iter().any(|alert| alert == name) { Ok(()) } else { Err(log()) }
+    });
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn upgrade_from_the_released_packages_keeps_a_mounted_socket_and_restarts_running_units() {
+    if !can_run() {
+        return;
+    }
+    let Some(released) = &*RELEASED else { return };
+    let machine = boot();
+    install(&machine, released);
+    machine.sh("cd /etc/gossipd && mkdir -p notify render answer").ok();
+    machine.sh(SET_UP).ok();
+    mount_socket(&machine);
+    lose_service(&machine, "queue");
+
+    let warnings = install(&machine, &PRESENT);
+    assert!(warnings.contains("a unit of gossipd has not restarted"), "{warnings}");
+    wait_for("the mounted socket", || ask_socket(&machine, "/var/task.sock"));
+    wait_for_units_with_the_installed_program(&machine);
+    lose_service(&machine, "mail");
+
+    // The same holds for each later upgrade.
+    install(&machine, &PRESENT);
+    wait_for("the mounted socket", || ask_socket(&machine, "/var/task.sock"));
+    wait_for_units_with_the_installed_program(&machine);
+    lose_service(&machine, "cache");
+
+    assert_eq!(alerts(&machine), ["queue", "mail", "cache"]);
+    assert_eq!(state(&machine, "gossipd-notify@paused"), "inactive");
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn downgrade_needs_a_new_mount_of_the_socket_and_a_restart_of_the_units() {
+    if !can_run() {
+        return;
+    }
+    let Some(released) = &*RELEASED else { return };
+    let machine = boot();
+    install(&machine, &PRESENT);
+    machine.sh(SET_UP).ok();
+    machine.sh("systemctl stop gossipd-render@lost").ok();
+    mount_socket(&machine);
+
+    install(&machine, released);
+    wait_for("the agent", || ask_socket(&machine, "/run/gossipd-services/docker.sock"));
+    ask_socket(&machine, "/var/task.sock").unwrap_err();
+    assert_eq!(program_of(&machine, UNITS[0]), "/usr/bin/gossipctl (deleted)");
+
+    let guide = include_str!("../../docs/upgrading.md");
+    machine.sh(guide.split('`').find(|quoted| quoted.starts_with("systemctl try-restart")).unwrap()).ok();
+    wait_for_units_with_the_installed_program(&machine);
+    // A new task gets a new mount.
+    machine.sh("umount /var/task.sock").ok();
+    mount_socket(&machine);
+    ask_socket(&machine, "/var/task.sock").unwrap();
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn removal_stops_the_units_of_gossipctl_and_a_new_installation_starts_them() {
+    if !can_run() {
+        return;
+    }
+    let machine = boot();
+    install(&machine, &PRESENT);
+    machine.sh(SET_UP).ok();
+    wait_for_units_with_the_installed_program(&machine);
+
+    dpkg(&machine, "--remove gossipd-services gossipd");
+    for unit in UNITS {
+        assert_ne!(state(&machine, unit), "active", "{unit}");
+    }
+    assert_eq!(machine.sh("pgrep -a gossipctl").stdout, "");
+    assert_eq!(alerts(&machine), [""; 0]);
+
+    install(&machine, &PRESENT);
+    wait_for_units_with_the_installed_program(&machine);
+
+    dpkg(&machine, "--purge gossipd-services gossipd");
+    assert_eq!(machine.sh("find /etc/systemd/system -name 'gossipd*'").ok(), "");
+    machine.sh("test -x /etc/gossipd/notify/ops").ok();
+}
+
+#[test]
+fn each_unit_that_runs_gossipctl_is_restarted_and_stopped_by_the_package_and_the_install_script() {
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
+    let read = |path: &Path| std::fs::read_to_string(deploy.join(path)).unwrap();
+    let files = std::fs::read_dir(deploy.join("systemd")).unwrap().map(|entry| entry.unwrap().path());
+    let units = files.filter(|file| file.is_file() && read(file).contains("\nExecStart=/usr/bin/gossipctl"));
+    let patterns: Vec<_> =
+        units.map(|unit| unit.file_name().unwrap().to_str().unwrap().replace("@.service", "@*")).collect();
+
+    assert_eq!(patterns.len(), UNITS.len(), "{patterns:?}");
+    for script in ["debian/postinst", "debian/prerm", "install.sh"] {
+        for pattern in &patterns {
+            assert!(read(Path::new(script)).contains(pattern), "{script} lacks {pattern}");
+        }
+    }
+}
