@@ -1,7 +1,7 @@
-//! How Docker's client waits for a global service, and stories about its exit code. The client does not know which nodes should have a task:
+//! How Docker's client waits for a service, and stories about its exit code for a global one. The client does not know which nodes should have a task:
 //! it counts the nodes of the tasks that it is shown.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gossipd::record::Availability;
@@ -27,10 +27,18 @@ fn rank(state: &Value) -> u8 {
 }
 
 impl Operator {
-    /// Whether each node with a task of the present spec is up, and runs that task.
+    /// Whether as many slots run the present spec as the service has replicas. Of a global service: whether each node with a task of
+    /// that spec is up, and runs that task.
     async fn has_converged(&self, service: &str) -> bool {
         let filters = json!({ "service": [service], "_up-to-date": ["true"] }).to_string();
         let tasks = self.api.tasks(&Request::with_parameters(&[("filters", &filters)])).await.ok().unwrap();
+        if let Some(replicas) = self.inspect(service).await["Spec"]["Mode"]["Replicated"]["Replicas"].as_u64() {
+            let runs = |task: &&Value| task["DesiredState"] == "running" && task["Status"]["State"] == "running";
+            let running = tasks.as_array().unwrap().iter().filter(runs);
+            let slots: BTreeSet<_> = running.map(|task| task["Slot"].as_u64()).collect();
+            return slots.len() as u64 == replicas;
+        }
+
         let mut nodes = BTreeMap::new();
         for task in tasks.as_array().unwrap() {
             let ranks = [rank(&task["DesiredState"]), rank(&task["Status"]["State"])];

@@ -84,6 +84,7 @@ mod outages;
 mod passes;
 mod ports;
 mod restarts;
+mod scale_down;
 mod sequences;
 mod slots;
 mod spread;

@@ -3,11 +3,13 @@
 //! [`waiting`] has the slots without a task, [`pending_ids`] their ids, [`update`] the progress of an update, [`conflicts`] the findings about writes that have met,
 //! and [`slots`] those about slots that get no task. [`outages`] judges which services are down, whatever the cause.
 //! [`docker_json`] has services and tasks in the words of Docker, and [`up_to_date`] the tasks on which its client waits.
+//! [`scale_down`] keeps that client waiting while surplus tasks stop.
 
 pub(crate) mod conflicts;
 pub(crate) mod docker_json;
 pub(crate) mod outages;
 mod pending_ids;
+mod scale_down;
 pub(crate) mod slots;
 mod up_to_date;
 pub(crate) mod update;
@@ -261,7 +263,7 @@ impl Listing {
                     }),
             };
             let (running, desired) = (progress.running.len(), progress.wanted);
-            return ServiceStatus { running, desired, completed: 0, update: progress.status(document) };
+            return ServiceStatus { running, desired, completed: 0, update: self.update_status(document, progress) };
         };
         let complete = self.recorded(document).filter(is_new).filter(|task| task.record.state == State::Complete);
         let (desired, completed) = if service.mode == Mode::Global {

@@ -24,6 +24,12 @@ pub(crate) struct UpdateStatus {
     pub(crate) completed_ms: Option<u64>,
 }
 
+impl UpdateStatus {
+    pub(super) fn in_progress() -> Self {
+        Self { state: "updating".to_owned(), message: "update in progress".to_owned(), completed_ms: None }
+    }
+}
+
 /// See [`Service::fails_attempt`].
 pub(super) fn fails_attempt(service: &Service, ListedTask { record, .. }: &ListedTask) -> bool {
     service.fails_attempt(record.state, record.failures, record.served_ms)
