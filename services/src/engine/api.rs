@@ -118,6 +118,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
     /// The ports on which processes of this machine listen, on all addresses.
     fn listening_ports(&self) -> Pending<'_, BTreeSet<PublishedPort>>;
 
+    /// Those among them on which only processes of these containers listen. A port whose owner is unknown is left out.
+    fn listening_ports_of(&self, containers: BTreeSet<String>) -> Pending<'_, BTreeSet<PublishedPort>>;
+
     /// Whether a container accepts a connection at this address within a second.
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool>;
 }
@@ -300,6 +303,13 @@ impl Engine for Docker {
     fn listening_ports(&self) -> Pending<'_, BTreeSet<PublishedPort>> {
         // Without a list, the task starts. The mesh warns.
         Box::pin(async { spawn_blocking(listeners::read).await.ok().and_then(Result::ok).unwrap_or_default().ports })
+    }
+
+    fn listening_ports_of(&self, containers: BTreeSet<String>) -> Pending<'_, BTreeSet<PublishedPort>> {
+        Box::pin(async {
+            let Ok(pids) = processes::pids(containers).await else { return BTreeSet::new() };
+            spawn_blocking(move || listeners::read_ports_of(&pids)).await.ok().and_then(Result::ok).unwrap_or_default()
+        })
     }
 
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool> {

@@ -59,6 +59,14 @@ pub(crate) async fn ended(mut containers: BTreeSet<String>) -> BTreeSet<String> 
     containers
 }
 
+/// The ids of the processes of some containers.
+///
+/// # Errors
+/// The processes cannot be listed.
+pub(crate) async fn pids(containers: BTreeSet<String>) -> Result<BTreeSet<i32>> {
+    Ok(of(containers).await?.iter().map(|process| process.pid.as_raw()).collect())
+}
+
 /// A signal as Docker names it: `SIGINT`, `INT` or `2`.
 fn signal(name: &str) -> Option<Signal> {
     let name = name.to_ascii_uppercase();

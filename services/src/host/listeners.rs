@@ -24,8 +24,37 @@ pub(crate) struct Listening {
 /// # Errors
 /// `ss` fails, or its output is invalid.
 pub(crate) fn read() -> Result<Listening> {
-    let has_addresses = |listed: &str| listed.lines().all(|line| line.split_whitespace().nth(4).is_some());
     Ok(Listening::parse(&tools::read("ss -Hlntu", has_addresses)?))
+}
+
+/// The ports among [`Listening::ports`] on which only these processes listen. It is slow, as `ss` looks at the files of all processes.
+///
+/// # Errors
+/// As [`read`].
+pub(crate) fn read_ports_of(pids: &BTreeSet<i32>) -> Result<BTreeSet<PublishedPort>> {
+    Ok(ports_of(&tools::read("ss -Hlntup", has_addresses)?, pids))
+}
+
+fn has_addresses(listed: &str) -> bool {
+    listed.lines().all(|line| line.split_whitespace().nth(4).is_some())
+}
+
+/// The same from what `ss -Hlntup` prints. A socket without a known owner counts as that of another process.
+pub(crate) fn ports_of(listed: &str, pids: &BTreeSet<i32>) -> BTreeSet<PublishedPort> {
+    let mut own = BTreeSet::new();
+    let mut foreign = BTreeSet::new();
+    for line in listed.lines() {
+        let Some((Ipv4Addr::UNSPECIFIED, port)) = socket(line) else { continue };
+
+        // One owner is enough: a server that forks shares its socket with children that are younger than the list of processes.
+        let mut owners = line.split("\",pid=").skip(1).filter_map(|rest| rest.split_once(',')?.0.parse::<i32>().ok());
+        if owners.any(|pid| pids.contains(&pid)) {
+            own.insert(port);
+        } else {
+            foreign.insert(port);
+        }
+    }
+    &own - &foreign
 }
 
 /// The address and the port of a line of `ss`.
@@ -81,6 +110,37 @@ mod tests {
             found.addresses,
             [([127, 0, 0, 53].into(), (Protocol::Udp, 53)), ([127, 0, 0, 1].into(), (Protocol::Tcp, 8082))].into()
         );
+    }
+
+    #[test]
+    fn port_belongs_to_processes_only_if_they_hold_each_of_its_sockets() {
+        let listed = r#"tcp LISTEN 0 9         *:9100       *:* users:(("httpd",pid=99,fd=3),("httpd",pid=7,fd=3))
+                        udp UNCONN 0 0   0.0.0.0:9100 0.0.0.0:* users:(("other",pid=77,fd=7))
+                        tcp LISTEN 0 9   0.0.0.0:9101 0.0.0.0:*
+                        tcp LISTEN 0 9   0.0.0.0:9102 0.0.0.0:* users:(("httpd",pid=7,fd=4))
+                        tcp LISTEN 0 9   0.0.0.0:9102 0.0.0.0:* users:(("pid=7,",pid=8,fd=4))
+                        tcp LISTEN 0 9 127.0.0.1:9103 0.0.0.0:* users:(("httpd",pid=7,fd=5))"#;
+        assert_eq!(ports_of(listed, &[7].into()), [(Protocol::Tcp, 9100)].into());
+    }
+
+    #[test]
+    fn owners_are_found_in_any_list_of_sockets_and_damage_adds_no_port_that_is_free() {
+        let mut random = numbers(1);
+        for _ in 0..200 {
+            let mut listed = String::new();
+            let mut expected = BTreeSet::new();
+            for port in 1..10 {
+                let owners: Vec<_> = (0..random(4)).map(|_| random(12)).collect();
+                let users: Vec<_> = owners.iter().map(|pid| format!("(\"a b\",pid={pid},fd=1)")).collect();
+                listed += &format!("tcp LISTEN 0 9 *:{port} *:* users:({})\n", users.join(","));
+                expected.extend(owners.contains(&1).then_some((Protocol::Tcp, port)));
+            }
+            assert_eq!(ports_of(&listed, &[1].into()), expected, "{listed}");
+
+            let damage = |c| [' ', ',', '\n', 'é'].into_iter().find(|_| random(40) == 0).unwrap_or(c);
+            let damaged: String = listed.chars().map(damage).collect();
+            assert!(ports_of(&damaged, &[1].into()).is_subset(&Listening::parse(&damaged).ports), "{damaged}");
+        }
     }
 
     #[test]

@@ -531,6 +531,10 @@ impl Engine for Socket {
         Box::pin(async { BTreeSet::new() })
     }
 
+    fn listening_ports_of(&self, _: BTreeSet<String>) -> Pending<'_, BTreeSet<PublishedPort>> {
+        Box::pin(async { BTreeSet::new() })
+    }
+
     fn accepts(&self, _: SocketAddr) -> Pending<'_, bool> {
         Box::pin(async { self.with(|engine| !engine.has_closed_ports) })
     }

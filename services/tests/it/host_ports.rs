@@ -78,3 +78,33 @@ fn task_in_the_network_of_the_host_is_updated_beside_its_own_port_but_not_beside
         },
     );
 }
+
+#[test]
+fn update_may_publish_a_port_on_which_the_old_task_listens_but_not_that_of_another_service() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &machines[0];
+            for (name, port) in [("exporter", 9100), ("other", 9101)] {
+                // The listener is a child of the container's first process.
+                let program = format!("sh -c '/bin/busybox httpd -p {port}; /bin/busybox sleep 1000'");
+                let options = "--mode global --stop-signal KILL --network host --update-monitor 1s";
+                machine.swarm.docker(&format!("service create --detach --name {name} {options} small {program}"));
+                wait_for_replicas(&machine.swarm, name, "1/1");
+                machine.wait_for_text("ss -Hltn", &format!(":{port}"));
+            }
+            let publish = |port| format!("--publish-add mode=host,published={port},target={port} exporter");
+
+            let first = machine.containers("exporter");
+            machine.swarm.docker(&format!("service update --quiet {}", publish(9100)));
+            let second = machine.containers("exporter");
+            assert!(second.len() == 1 && second != first, "{first:?} {second:?}");
+
+            machine.swarm.docker(&format!("service update --detach {}", publish(9101)));
+            let error = "port 9101/tcp of this node is used by another process";
+            machine.wait_for_text("gossipctl service ps exporter", error);
+            assert_eq!(machine.containers("exporter"), second);
+        },
+    );
+}

@@ -267,16 +267,15 @@ impl OwnTasks {
         others.filter_map(taken).collect()
     }
 
-    /// The ports of this machine on which tasks of a service may listen themselves, as they are in the network `host`.
-    pub(super) fn own_listeners(&self, service: &str) -> BTreeSet<PublishedPort> {
+    /// The tasks of a service that may listen on ports of this machine themselves, as they are in the network `host`.
+    pub(super) fn in_host_network(&self, service: &str) -> Vec<&OwnTask> {
         let host = self.me.and_then(|me| self.access.tables.snapshot().host_address(me));
         let is_on_host = |own: &&OwnTask| match &own.document {
             Some(document) => document.spec.membership.uses_host_network(),
             None => own.address.is_none_or(|address| Some(address) == host),
         };
         let may_run = |own: &&OwnTask| own.record.state.has_begun() && own.record.container.is_some();
-        let tasks = self.tasks.values().filter(|own| own.service.id == service).filter(may_run).filter(is_on_host);
-        tasks.flat_map(|own| &own.ports).map(|port| (port.protocol, port.target)).collect()
+        self.tasks.values().filter(|own| own.service.id == service).filter(may_run).filter(is_on_host).collect()
     }
 
     /// The ended tasks that are no longer kept: those of services that are gone, and all but the last ones. `is_complete`: the tables

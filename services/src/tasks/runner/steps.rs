@@ -412,17 +412,24 @@ struct Needs {
     files: Result<TaskFiles, String>,
     /// The host ports on which no process may listen. The old task of the service frees its ports when it stops.
     free_ports: BTreeSet<PublishedPort>,
+    /// The containers of the service in the network `host`. They may also listen on ports that their specs do not name.
+    host_containers: BTreeSet<String>,
 }
 
 impl Needs {
     fn of(own: &OwnTasks, id: &str, document: &Arc<Document>) -> Option<Self> {
         let files = check_tasks_with_ports(own, document)
             .and_then(|()| TaskFiles::of(&own.access.tables.snapshot(), &document.spec));
+
+        let on_host = own.in_host_network(&document.id);
+        let named: BTreeSet<_> =
+            on_host.iter().flat_map(|task| &task.ports).map(|port| (port.protocol, port.target)).collect();
         Some(Self {
             place: place(own, id, document)?,
             document: Arc::clone(document),
             files: files.map_err(|error| format!("{error:#}")),
-            free_ports: &document.spec.host_ports() - &own.own_listeners(&document.id),
+            free_ports: &document.spec.host_ports() - &named,
+            host_containers: on_host.iter().filter_map(|task| task.record.container.clone()).collect(),
         })
     }
 
@@ -441,7 +448,7 @@ impl Needs {
         task.ensure_image(&self.document.spec.image).await?;
         let expanded = Expanded::of(&self.document.content, &self.place.names).map_err(anyhow::Error::msg)?;
         let files = self.files.clone().map_err(anyhow::Error::msg)?;
-        check_listeners(&*task.access.engine, &self.free_ports).await?;
+        check_listeners(&*task.access.engine, &self.free_ports, &self.host_containers).await?;
         let files = files.read(&task.access.blobs, &expanded.spec, &self.place.names).await?;
         Ok((expanded, files))
     }
@@ -479,11 +486,21 @@ fn check_tasks_with_ports(own: &OwnTasks, document: &Document) -> Result<()> {
     Ok(())
 }
 
-/// Nor does a task take the port of another program.
-async fn check_listeners(engine: &dyn Engine, ports: &BTreeSet<PublishedPort>) -> Result<()> {
-    if !ports.is_empty()
-        && let Some((protocol, number)) = engine.listening_ports().await.intersection(ports).next()
-    {
+/// Nor does a task take the port of another program. `own_containers`: those of its service, which are no other program.
+async fn check_listeners(
+    engine: &dyn Engine,
+    ports: &BTreeSet<PublishedPort>,
+    own_containers: &BTreeSet<String>,
+) -> Result<()> {
+    if ports.is_empty() {
+        return Ok(());
+    }
+
+    let mut taken = &engine.listening_ports().await & ports;
+    if !taken.is_empty() && !own_containers.is_empty() {
+        taken = &taken - &engine.listening_ports_of(own_containers.clone()).await;
+    }
+    if let Some((protocol, number)) = taken.first() {
         bail!("port {number}/{protocol} of this node is used by another process");
     }
     Ok(())
