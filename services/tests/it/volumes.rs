@@ -235,6 +235,38 @@ fn task_waits_for_its_home_until_an_operator_follows_the_advice() {
 }
 
 #[test]
+fn removal_of_a_down_node_warns_only_of_volumes_that_were_not_given_up() {
+    for (given_up, kept) in [("data logs", None), ("data", Some("logs"))] {
+        on_three_machines(present_programs(), |machines| {
+            let mounts = "--mount source=data,target=/data --mount source=logs,target=/logs";
+            let program = "sh -c 'echo row | /bin/busybox tee /data/row /logs/row; /bin/busybox sleep 1000'";
+            let options = "--detach --name db --stop-signal KILL --constraint node.hostname==swarm2";
+            machines[0].host.ctl("node demote swarm2");
+            machines[0].swarm.docker(&format!("service create {options} {mounts} small {program}"));
+            let labels = |machine: &Machine<'_>| {
+                format!("curl -s --unix-socket {} 'http://gossipd/v1/endpoints?state=disabled'", machine.host.socket())
+            };
+            wait_for_replicas(&machines[0].swarm, "db", "1/1");
+            machines[0].wait_for_text(&labels(&machines[0]), "swarm2 has the data of volume data, logs");
+
+            machines[1].power_off();
+            machines[0].wait_for_text(TASKS, "waits for swarm2, which is down");
+            let forget = format!("gossipctl service volume forget --node swarm2 {given_up}");
+            machines[0].wait_for_text(&forget, "Tasks no longer wait");
+            let label = if kept.is_some() { "has the data of volume logs:" } else { "gossipd.no-removal-warning." };
+            wait_for("the labels of both live agents", || {
+                let listed = machines[0].sh(&labels(&machines[0]));
+                if listed.matches(label).count() == 2 { Ok(()) } else { Err(listed) }
+            });
+
+            let removed = machines[0].sh("gossipctl node rm swarm2");
+            let named = removed.split_once("has the data of volume ").and_then(|(_, rest)| rest.split(':').next());
+            assert!(removed.contains("removed from the cluster") && named == kept, "{removed}");
+        });
+    }
+}
+
+#[test]
 fn replicas_keep_a_volume_each_until_it_is_removed() {
     on_three_machines(present_programs(), |machines| {
         let slots = |machines: &[Machine<'_>]| {

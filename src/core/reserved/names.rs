@@ -102,6 +102,9 @@ names! {
     REMOVAL_LABEL_PREFIX = "gossipd.on-removal.", Label, Program, 4;
     /// Label of a [`NOTIFY_TASK_PREFIX`] endpoint: the state that a notifier shares with the others of its name, as JSON.
     NOTIFY_LABEL = "notify.post", Label, Program, 9;
+    /// Beginning of a label of a [`VOLUMES_TASK_PREFIX`] endpoint. The id of a node follows. The warning for that node is outdated: an agent
+    /// on a down node cannot remove its [`REMOVAL_LABEL_PREFIX`] label itself.
+    NO_REMOVAL_WARNING_LABEL_PREFIX = "gossipd.no-removal-warning.", Label, Agent, 10;
     /// Label of an unhealthy endpoint: why its health check fails. The endpoint's node writes it.
     CHECK_FAILURE_LABEL = "gossipd.check.failure", Label, Daemon, 3;
     /// Label with the file in the services directory that defines the endpoint. Set by the daemon.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gossipd::api::{EndpointsRequest, REMOVAL_LABEL_PREFIX};
-use gossipd::record::{ClusterId, NodeId};
+use gossipd::record::{ClusterId, NodeId, Status};
+use gossipd_core::reserved::NO_REMOVAL_WARNING_LABEL_PREFIX;
 use tokio::time::Instant;
 
 use super::decisions::News;
@@ -295,10 +296,7 @@ impl OwnVolumes {
     fn announcement(&self, tables: &Tables, me: NodeId, News { ending, hearsay }: News) -> Told {
         let machines = &tables.volumes.machines;
         let absent = machines.absent(|node| Presence::of(&tables.members, node));
-        let listed = std::iter::once(&me).chain(absent.keys()).filter(|node| tables.members.get(**node).is_some());
-        let warning =
-            |node: &NodeId| Some((format!("{REMOVAL_LABEL_PREFIX}{node}"), advice::of_removal(machines, *node)?));
-        let warnings = listed.filter_map(warning).take(WARNINGS_MAX).collect();
+        let warnings = removal_labels(tables, me, &absent);
         let unlisted = self.late_list.announced();
         (Announcement { machine: self.machine.clone(), absent, ending, hearsay, unlisted }, warnings)
     }
@@ -348,4 +346,23 @@ impl OwnVolumes {
         let what = format!("after a restart, this node may not know which machines have volumes: {error}");
         Some(Problem::new(Kind::Volumes, what, "make room on that disk, or repair it"))
     }
+}
+
+/// The labels from which `gossipctl node rm` learns whether this node or an absent one has a home.
+fn removal_labels(tables: &Tables, me: NodeId, absent: &BTreeMap<NodeId, Machine>) -> BTreeMap<String, String> {
+    let mut warnings = Vec::new();
+    let mut withdrawals = Vec::new();
+    for node in std::iter::once(&me).chain(absent.keys()) {
+        if warnings.len() == WARNINGS_MAX {
+            break;
+        }
+        let Some(member) = tables.members.get(*node) else { continue };
+        if let Some(warning) = advice::of_removal(&tables.volumes.machines, *node) {
+            warnings.push((format!("{REMOVAL_LABEL_PREFIX}{node}"), warning));
+        } else if member.status == Status::Down {
+            // The endpoints of a down node keep its last warning, even after an operator has given up its volumes.
+            withdrawals.push((format!("{NO_REMOVAL_WARNING_LABEL_PREFIX}{node}"), "true".to_owned()));
+        }
+    }
+    warnings.into_iter().chain(withdrawals).take(WARNINGS_MAX).collect()
 }

@@ -7,14 +7,16 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::printable;
+use gossipd_core::reserved::NO_REMOVAL_WARNING_LABEL_PREFIX;
 
-use crate::api::{EndpointFilter, REMOVAL_LABEL_PREFIX, RemoveRequest, RemoveResponse};
+use crate::api::{Endpoint, EndpointFilter, REMOVAL_LABEL_PREFIX, RemoveRequest, RemoveResponse};
 use crate::client::Client;
 use crate::commands::ca;
 use crate::complete;
 use crate::names::{node_names, unconfirmed};
 use crate::options::{reject_duration_as_name, wait};
 use crate::output::{Failure, Outcome};
+use crate::record::NodeId;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -65,13 +67,7 @@ pub(crate) async fn run(socket: &Path, args: RmArgs) -> Result<Outcome, Failure>
                     let others = node_names(&client, &same_name).await;
                     outcome.warnings.push(format!("other nodes with this host name are still listed: {others}"));
                 }
-                let label = format!("{REMOVAL_LABEL_PREFIX}{node_id}");
-                outcome.warnings.extend(
-                    endpoints
-                        .iter()
-                        .find_map(|endpoint| endpoint.labels.get(&label))
-                        .map(|text| printable(text).to_string()),
-                );
+                outcome.warnings.extend(removal_warning(&endpoints, node_id).map(|text| printable(text).to_string()));
                 outcome.warnings.extend(changes_ca.then(|| ca::rotation_warning(node)));
                 outcome.failures.extend(unconfirmed(&client, node, &missing).await);
             }
@@ -79,4 +75,63 @@ pub(crate) async fn run(socket: &Path, args: RmArgs) -> Result<Outcome, Failure>
         }
     }
     Ok(outcome)
+}
+
+/// The warning that a program has left for the removal of a node.
+///
+/// A down node cannot update its labels. So its warning is skipped if the same program on a live node, that is an endpoint with the same
+/// task, has a warning of its own, or says that none applies.
+fn removal_warning(endpoints: &[Endpoint], node: NodeId) -> Option<&str> {
+    let warning = format!("{REMOVAL_LABEL_PREFIX}{node}");
+    let withdrawal = format!("{NO_REMOVAL_WARNING_LABEL_PREFIX}{node}");
+
+    let is_live = |endpoint: &Endpoint| endpoint.owner_down_since.is_none();
+    let has_label =
+        |endpoint: &Endpoint| endpoint.labels.contains_key(&warning) || endpoint.labels.contains_key(&withdrawal);
+    let is_outdated = |old: &Endpoint| {
+        let replaces = |other: &Endpoint| is_live(other) && other.task == old.task && has_label(other);
+        !is_live(old) && old.task.is_some() && endpoints.iter().any(replaces)
+    };
+
+    let mut warners = endpoints.iter().filter(|endpoint| endpoint.labels.contains_key(&warning));
+    warners.find(|endpoint| !is_outdated(endpoint))?.labels.get(&warning).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use serde_json::json;
+
+    use super::*;
+
+    const NODE: NodeId = NodeId::from_bytes([1; 16]);
+
+    /// An endpoint with a label about [`NODE`].
+    fn endpoint(is_down: bool, task: &str, prefix: &str, text: &str) -> Endpoint {
+        let endpoint = json!({
+            "id": NODE, "network": NODE, "node": NODE, "service": null, "task": task, "state": "disabled", "addresses": [],
+            "mac": null, "ports": [], "aliases": [], "task_aliases": [], "labels": { format!("{prefix}{NODE}"): text },
+            "owner_down_since": is_down.then_some("2026-01-01T00:00:00Z"),
+        });
+        serde_json::from_value(endpoint).unwrap()
+    }
+
+    #[test]
+    fn warning_of_a_down_node_is_printed_unless_the_same_program_on_a_live_node_replaces_it() {
+        let old = || endpoint(true, "disks", REMOVAL_LABEL_PREFIX, "old");
+        let new = || endpoint(false, "disks", REMOVAL_LABEL_PREFIX, "new");
+        let withdrawal = |is_down, task| endpoint(is_down, task, NO_REMOVAL_WARNING_LABEL_PREFIX, "true");
+        for (endpoints, expected) in [
+            (vec![old()], Some("old")),
+            (vec![old(), endpoint(false, "disks", "unrelated.", "")], Some("old")),
+            (vec![old(), new()], Some("new")),
+            (vec![old(), withdrawal(false, "disks")], None),
+            (vec![old(), withdrawal(true, "disks")], Some("old")),
+            (vec![old(), withdrawal(false, "backups")], Some("old")),
+            (vec![old(), withdrawal(false, "disks"), new()], Some("new")),
+        ] {
+            assert_eq!(removal_warning(&endpoints, NODE), expected, "{endpoints:?}");
+        }
+    }
 }
