@@ -1,7 +1,8 @@
-//! Answers of the Docker API that need real engines and daemons.
+//! Answers of the Docker API that need real engines and daemons, and the recipes of the manual that rely on them.
 
-use crate::cluster::{unmet_requirement, wait_for};
+use crate::cluster::{present_programs, unmet_requirement, wait_for};
 use crate::engine::{REGISTRY, Swarm, pack, start_registry};
+use crate::host::on_machines;
 use crate::skip::skip;
 use crate::three_hosts::{on_three_hosts, wait_for_replicas};
 
@@ -112,4 +113,67 @@ fn recipe_for_old_images_spares_those_of_specs_and_those_that_no_registry_has() 
         let left = worker.run("images --format {{.Tag}} | sort | xargs");
         assert_eq!(left, "cli latest lost own present previous renamed used");
     });
+}
+
+/// The code block of the page about services that contains a text, without its language and its prompt.
+fn recipe_with(text: &str) -> &'static str {
+    let mut blocks = include_str!("../../../docs/services.md").split("```").skip(1).step_by(2);
+    let block = blocks.find(|block| block.contains(text)).unwrap();
+    block.split_once('\n').unwrap().1.trim_start_matches("# ").trim()
+}
+
+#[test]
+fn recipe_waits_for_a_task_that_stops_after_the_client_has_returned() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &machines[0];
+            let dir = machine.host.dir.join("data");
+            std::fs::create_dir(&dir).unwrap();
+            // The task stops only when the test lets it.
+            let close = "until [ -e /data/may-close ]; do /bin/busybox sleep 0.1; done; /bin/busybox sleep 2; echo closed >/data/state";
+            let program =
+                format!("trap \"{close}; exit\" TERM; echo open >/data/state; /bin/busybox sleep 1000 & wait");
+            let mount = format!("--mount type=bind,source={},target=/data", dir.display());
+            let options = "--quiet --name db --update-monitor 1s --stop-grace-period 5m";
+            machine.swarm.docker(&format!("service create {options} {mount} small sh -c '{program}'"));
+
+            let (scale, wait) = recipe_with("scale db=0").split_once('\n').unwrap();
+            let script = format!(
+                "export DOCKER_HOST=unix://{}/api; cd {}\n{scale} >/dev/null\ncat state; touch may-close\n{wait}\ncat state",
+                machine.host.dir.display(),
+                dir.display()
+            );
+            assert_eq!(machine.sh(&script).trim(), "open\nclosed");
+        },
+    );
+}
+
+#[test]
+fn plain_container_sees_services_only_through_the_socket_for_containers() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &machines[0];
+            let dir = &machine.host.dir;
+            let client = machine.sh("command -v docker");
+            machine.engine.run(&format!("import {} docker:cli", pack(client.trim().as_ref(), &dir.join("client"))));
+            machine.swarm.docker("service create --detach --replicas 0 --name shop small");
+
+            // The test holds that socket in place of systemd.
+            let unit = include_str!("../../deploy/gossipd-services-api.socket");
+            let packaged = unit.lines().find_map(|line| line.strip_prefix("ListenStream=")).unwrap();
+            let recipe = recipe_with("docker run --rm --mount").strip_prefix("docker ").unwrap();
+            let recipe =
+                recipe.replace("docker:cli", &format!("--env PATH=\"$(dirname {})\" docker:cli", client.trim()));
+            let with_socket = |name: &str| {
+                let line = recipe.replace(packaged, &dir.join(name).display().to_string());
+                machine.engine.try_run(&line)
+            };
+            assert!(with_socket("tasks").unwrap().contains("shop"));
+            assert!(with_socket("docker/sock").unwrap_err().contains("not a swarm manager"));
+        },
+    );
 }
