@@ -182,6 +182,7 @@ impl RunHash {
             distance: _,
             tcp_only,
             is_unreached,
+            is_cut_off,
             spec: decided,
         } = member;
         self.bytes(swim.identity.id.as_bytes());
@@ -192,7 +193,7 @@ impl RunHash {
         self.number(*since_ms);
         self.number(heard.as_micros());
         self.number(rtt.map_or(0, |rtt| micros(rtt) + 1));
-        self.number(u64::from(*tcp_only) + 2 * u64::from(*is_unreached));
+        self.number(u64::from(*tcp_only) + 2 * u64::from(*is_unreached) + 4 * u64::from(*is_cut_off));
         let stamps = [&decided.availability, &decided.role]
             .map(|setting| setting.as_ref().map_or(0, |entry| entry.timestamp.at.bits()));
         stamps.into_iter().for_each(|stamp| self.number(stamp));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use gossipd_client::api::watch::{Cause, Change, Object, Values};
 use gossipd_client::api::{
-    Attachment, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec, ManagerStatus, Member, Platform,
-    Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, Service, SpecEntry,
+    Attachment, CUT_OFF_KEY, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec, ManagerStatus, Member,
+    Platform, Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, Service, SpecEntry,
 };
 use gossipd_core::node;
 use gossipd_core::node::endpoints::store::{self, RecordChange};
@@ -158,6 +158,7 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
         distance,
         tcp_only,
         is_unreached,
+        is_cut_off,
         spec: decided,
     } = member;
     let is_self = swim.identity.id == me;
@@ -189,7 +190,7 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
         certificate_expires_at: details.map(|d| d.certificate_expires_at_ms).filter(|ms| *ms > 0).map(rfc3339),
         capacity: details.filter(|d| d.cpus > 0).map(|d| Capacity { cpus: d.cpus, memory_bytes: d.memory_bytes }),
         daemon_labels: details.map(|details| details.labels.clone()).unwrap_or_default(),
-        metadata: metadata(record, is_unreached),
+        metadata: metadata(record, is_unreached, is_cut_off),
         generation: swim.identity.generation,
         incarnation: swim.incarnation,
         last_heard_ms: (heard > node::Instant::ZERO).then(|| node::micros(now - heard) / 1_000),
@@ -202,12 +203,13 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
 }
 
 /// The metadata of a member's programs, with the keys that this daemon adds.
-fn metadata(record: Option<&NodeMeta>, is_unreached: bool) -> BTreeMap<String, String> {
+fn metadata(record: Option<&NodeMeta>, is_unreached: bool, is_cut_off: bool) -> BTreeMap<String, String> {
     let mut metadata = record.map(|record| record.details.metadata.clone()).unwrap_or_default();
     let shuts_down = record.is_some_and(|record| *record.shuts_down);
     let cannot_store = record.is_some_and(|record| *record.cannot_store);
     for (key, value, is_set) in [
         (REACH_KEY, "indirect", is_unreached),
+        (CUT_OFF_KEY, "true", is_cut_off),
         (SHUTDOWN_KEY, "announced", shuts_down),
         (STORAGE_KEY, "failing", cannot_store),
     ] {

@@ -37,6 +37,16 @@ impl Offer {
     }
 }
 
+/// The answer of a node that is [cut off](crate::reserved::CUT_OFF_KEY), from its usual answer: its own endpoints, as it reaches no others.
+///
+/// Without an own endpoint the answer stays, because only the port of gossipd may be blocked.
+pub fn own_first<T>(mut answer: Vec<T>, is_own: impl Fn(&T) -> bool) -> Vec<T> {
+    if answer.iter().any(&is_own) {
+        answer.retain(is_own);
+    }
+    answer
+}
+
 /// What a node says when it is asked who serves a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer<T> {

@@ -28,6 +28,7 @@ mod cluster;
 mod consul;
 mod container;
 mod costs;
+mod cut_off;
 mod decisions;
 mod deletions;
 mod dev;

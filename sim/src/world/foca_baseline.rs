@@ -443,6 +443,7 @@ fn member(identity: gossipd::node::Identity, incarnation: u16, status: Status, s
         distance: None,
         tcp_only: false,
         is_unreached: false,
+        is_cut_off: false,
         spec: std::sync::Arc::default(),
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::node::{Node, Write};
 use gossipd::record::network::{Endpoint, EndpointId, EndpointName, NetworkId};
-use gossipd_core::traffic::Offer;
+use gossipd_core::traffic::{Offer, own_first};
 
 use super::World;
 use super::host::HostId;
@@ -130,7 +130,9 @@ pub(super) fn offered(node: &Node, network: NetworkId, matches: impl Fn(&Endpoin
         let endpoint = body.endpoint().ok().filter(&matches)?;
         Some((name, node.offer(name.owner, &endpoint)?))
     });
-    Offer::best(matching.collect(), |(_, offer)| *offer).into_iter().map(|(name, _)| name).collect()
+    let best: Vec<_> = Offer::best(matching.collect(), |(_, offer)| *offer).into_iter().map(|(name, _)| name).collect();
+    let me = node.identity().id;
+    if node.member(me).is_some_and(|own| own.is_cut_off) { own_first(best, |name| name.owner == me) } else { best }
 }
 
 /// The node on `host`, if its process runs and is not stopped.

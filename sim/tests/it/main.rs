@@ -8,6 +8,7 @@
     reason = "a test that cannot go on fails where it stands"
 )]
 
+mod cut_off;
 mod detection;
 mod determinism;
 mod failures;

@@ -102,6 +102,7 @@ impl Part {
                 data_path_addr: meta.map(|meta| meta.data_path_addr),
                 place: member.place(),
                 is_unreached: member.is_unreached,
+                is_cut_off: member.is_cut_off,
             }
         });
         hosts.collect()

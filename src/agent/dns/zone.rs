@@ -10,6 +10,8 @@
 //!
 //! - A name without a usable endpoint has its [last resort](Offer::LastResort). That holds for the name, not for each type of record: clients
 //!   of both address families would prefer the IPv6 address of a dead machine to the IPv4 address of its sibling.
+//! - A node that is cut off answers with [its own endpoints](traffic::own_first), if the name has any. SRV has no others either, as
+//!   HAProxy ignores their priorities.
 //! - Answers have no time to live, so a failed endpoint is not cached. Negative answers may be cached for a second.
 //! - Until the first full-state sync, a name that this node does not know may exist: the answer is a server failure.
 //! - Of a service that prefers near clients, A and AAAA have the endpoints that are near to this node. SRV has all of them, with
@@ -47,6 +49,7 @@ pub(super) struct Host<'a> {
     pub data_path_addr: Option<IpAddr>,
     pub place: near::Place<'a>,
     pub is_unreached: bool,
+    pub is_cut_off: bool,
 }
 
 /// An address of an endpoint, with one of its ports.
@@ -56,6 +59,8 @@ struct Target {
     /// `None`: the endpoint has no port.
     port: Option<(Protocol, u16)>,
     offer: Offer,
+    /// It is on this node, which is cut off.
+    is_of_cut_off: bool,
     /// Among the targets with its offer. 0: it takes traffic of this node.
     priority: u16,
     weight: u16,
@@ -197,8 +202,9 @@ impl Zone {
         let has_protocol =
             |target: &&Target| protocol.is_none_or(|wanted| target.port.is_some_and(|(of, _)| of == wanted));
         let endpoints = Offer::best(endpoints.iter().filter(has_protocol).collect(), |target| target.offer);
+        let endpoints = traffic::own_first(endpoints, |target| target.is_of_cut_off);
         let records = |target: &&Target| {
-            let Target { addr, priority, weight, port, offer: _ } = **target;
+            let Target { addr, priority, weight, port, offer: _, is_of_cut_off: _ } = **target;
             port.map(|(_, port)| Place { priority, weight, addr, port })
         };
         // An address that several endpoints have is there once.
@@ -329,6 +335,7 @@ fn services<'a>(members: &[Host<'_>], usable: impl IntoIterator<Item = (NodeId, 
                     addr,
                     port,
                     offer,
+                    is_of_cut_off: owner.is_some_and(|node| node.is_cut_off),
                     priority,
                     weight,
                 })
@@ -420,6 +427,7 @@ mod tests {
             data_path_addr: None,
             place: near::Place::default(),
             is_unreached: false,
+            is_cut_off: false,
         }
     }
 
@@ -516,6 +524,32 @@ mod tests {
                 expected,
                 "{name} {kind:?}"
             );
+        }
+    }
+
+    #[test]
+    fn cut_off_node_answers_with_its_own_endpoints_if_the_name_has_any() {
+        let other = NodeId::from_bytes([2; 16]);
+        let members = [
+            Host { is_self: true, is_cut_off: true, ..member("a", "10.0.0.1", Status::Ready) },
+            Host { id: other, ..member("b", "10.0.0.2", Status::Ready) },
+        ];
+        let mut of_other = endpoint("web", "10.0.0.2/32", 80);
+        of_other.labels.insert(TAGS_LABEL.to_owned(), "primary".to_owned());
+        of_other.ports.push(PublishedPort { protocol: Protocol::Udp, ..of_other.ports[0] });
+        let endpoints =
+            [(ME, endpoint("web", "10.0.0.1/32", 80)), (other, of_other), (other, endpoint("db", "10.0.0.2/32", 5432))];
+        let zone =
+            Zone::new("gossip.internal", 7, &members, endpoints.iter().map(|(node, endpoint)| (*node, endpoint)));
+        for (name, kind, expected) in [
+            ("web.service", TYPE::A, "10.0.0.1"),
+            ("web.service", TYPE::SRV, "80 0a000001.addr.gossip.internal"),
+            ("_web._udp.service", TYPE::SRV, "80 0a000002.addr.gossip.internal"),
+            ("primary.web.service", TYPE::A, "10.0.0.2"),
+            ("db.service", TYPE::A, "10.0.0.2"),
+            ("b.node", TYPE::A, "10.0.0.2"),
+        ] {
+            assert_eq!(ask(&zone, &format!("{name}.gossip.internal"), kind).unwrap(), [expected], "{name} {kind:?}");
         }
     }
 

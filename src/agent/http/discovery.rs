@@ -1,7 +1,8 @@
 //! `GET /v1/discovery/prometheus`: targets for Prometheus' `http_sd_config`.
 //!
 //! Nodes that are down or have left are not listed. Of the endpoints of a service, only the usable ones are, or else
-//! the last resort, as in DNS. An isolated node suspects no other node, so its list stays as it was.
+//! the last resort, as in DNS. An isolated node suspects no other node, so its list stays as it was. Once it is cut off, a service
+//! with a target on this node has [no other targets](own_first).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +10,9 @@ use std::net::SocketAddr;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue};
 use gossipd_client::api::{Member, Port, Problem, PrometheusQuery, PrometheusTargets};
+use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Endpoint, Protocol};
+use gossipd_core::traffic::own_first;
 
 use super::extract::{App, Json, Params, parse_list};
 use super::members::is_gone;
@@ -50,11 +53,28 @@ pub(super) async fn prometheus(
         notice.insert("gossipd-notice", HeaderValue::from_static("no endpoint has this service"));
     }
     let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
-    let of_endpoint = |listed: &ListedEndpoint| {
-        let owner = owners.get(&listed.name.owner)?;
-        Some(of_endpoint(&listed.endpoint, owner, port)).filter(|group| !group.targets.is_empty())
-    };
-    Ok((notice, Json(offered.iter().filter_map(of_endpoint).collect())))
+    Ok((notice, Json(of_endpoints(&offered, &owners, port))))
+}
+
+/// The targets of the endpoints, in their order.
+fn of_endpoints(
+    offered: &[ListedEndpoint],
+    owners: &BTreeMap<NodeId, &Member>,
+    port: Option<u16>,
+) -> Vec<PrometheusTargets> {
+    let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (position, ListedEndpoint { name, endpoint, .. }) in offered.iter().enumerate() {
+        let Some(owner) = owners.get(&name.owner) else { continue };
+        let group = of_endpoint(endpoint, owner, port);
+        if !group.targets.is_empty() {
+            let service = endpoint.service.as_ref().map(|service| &service.name);
+            by_service.entry(service).or_default().push((position, owner, group));
+        }
+    }
+
+    let kept = by_service.into_values().flat_map(|groups| own_first(groups, |(_, owner, _)| owner.is_cut_off()));
+    let in_order: BTreeMap<_, _> = kept.map(|(position, _, group)| (position, group)).collect();
+    in_order.into_values().collect()
 }
 
 /// The targets of one node.

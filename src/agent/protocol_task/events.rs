@@ -127,6 +127,8 @@ impl Task {
         let was_unreached = old.as_ref().is_some_and(|old| old.is_unreached);
         if before == after && was_unreached != member.is_unreached {
             tracing::info!(node = %id, hostname, %address, reached = was_unreached, "direct path to member changed");
+        } else if old.as_ref().is_some_and(|old| old.is_cut_off != member.is_cut_off) {
+            tracing::info!(cut_off = member.is_cut_off, "the preference of discovery for local endpoints changed");
         } else if before == after {
             tracing::debug!(node = %id, hostname, %address, status = after, cause = word, "member changed");
         } else if member.status == Status::Suspect {

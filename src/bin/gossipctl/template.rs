@@ -10,6 +10,7 @@ mod depth;
 #[cfg(test)]
 mod rule_tests;
 mod slips;
+mod substitutes;
 
 use std::path::Path;
 
@@ -20,6 +21,7 @@ use minijinja::{Environment, UndefinedBehavior, machinery};
 
 use self::conditions::MissingAnd;
 pub(crate) use self::context::{Context, LastResort, Listed};
+use self::substitutes::Selectors;
 use crate::options::read_file;
 use crate::output::{Exit, Failure};
 use crate::record::mistyped_in_line;
@@ -42,6 +44,7 @@ pub(crate) struct Template {
     /// The name of the same template with [`MissingAnd::None`], if that differs.
     second_try: Option<String>,
     last_resort: LastResort,
+    selectors: Selectors,
 }
 
 impl Template {
@@ -84,6 +87,7 @@ impl Template {
             failure.message.push_str(&hint);
             failure
         };
+        let selectors = Selectors::of(text, syntax.clone());
         let tree = machinery::parse(text, name, syntax).map_err(parsed)?;
         let [first, second] =
             [MissingAnd::Undefined, MissingAnd::None].map(|and| conditions::rewrite(text, &tree, and));
@@ -94,7 +98,7 @@ impl Template {
         }
         // Any other template would send the traffic of the whole service to a suspect.
         let last_resort = if text.contains(TAGS_LABEL) { LastResort::PerTag } else { LastResort::PerService };
-        Ok(Self { environment, name: name.to_owned(), second_try, last_resort })
+        Ok(Self { environment, name: name.to_owned(), second_try, last_resort, selectors })
     }
 
     pub(crate) const fn last_resort(&self) -> LastResort {
@@ -102,7 +106,8 @@ impl Template {
     }
 
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
-        let variables = slips::with_records(Value::from(Serde(context)));
+        let own_first = context.own_first(&self.selectors);
+        let variables = slips::with_records(Value::from(Serde(own_first.as_ref().unwrap_or(context))));
         let render = |name: &str| self.environment.get_template(name)?.render(variables.clone());
         render(&self.name).or_else(|error| {
             self.second_try.as_deref().and_then(|name| render(name).ok()).ok_or_else(|| invalid(&error))

@@ -44,7 +44,7 @@ pub use self::health_check::{
     CHECK_TIMEOUT_LABEL, CheckSettings, Streak,
 };
 pub use self::history::{HistoryEntry, HistoryQuery};
-pub use self::near::{REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, nearness};
+pub use self::near::{CUT_OFF_KEY, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, nearness};
 pub use self::network::{
     ANSWER_TASK_PREFIX, AttachOutcome, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict,
     Endpoint, EndpointAcks, EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints,

@@ -3,13 +3,19 @@
 use super::Member;
 use crate::record::near::{Nearness, Place, REGION_LABEL, ZONE_LABEL};
 
-pub use gossipd_core::reserved::{REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY};
+pub use gossipd_core::reserved::{CUT_OFF_KEY, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY};
 
 impl Member {
     /// Whether the node is up, while the daemon that lists it does not reach it itself: the link between both is broken. Its
     /// endpoints are the farthest in [`nearness`].
     pub fn is_unreached(&self) -> bool {
         self.metadata.contains_key(REACH_KEY)
+    }
+
+    /// Whether this is the node that lists the members, and it has heard no other node for 10 s. The other nodes keep their status, but
+    /// DNS, `render`, Consul's API and Prometheus' targets prefer the endpoints of this node.
+    pub fn is_cut_off(&self) -> bool {
+        self.is_self && self.metadata.contains_key(CUT_OFF_KEY)
     }
 
     /// Whether the machine of the node has announced that it shuts down. The node is suspect, and its services are about to end.

@@ -773,7 +773,10 @@ impl Node {
             Alarm::Gossip => members.gossip_timer(parts, now),
             Alarm::Acks(nonce) => acks.handle_timer(parts, members.list(), now, nonce),
             Alarm::AppliedReport => acks.applied_reported(parts, members.list(), now, None),
-            Alarm::Heartbeat => parts.detector.send_heartbeat(parts.core, members.list(), now),
+            Alarm::Heartbeat => {
+                parts.detector.send_heartbeat(parts.core, members.list(), now);
+                members.follow_cut_off(parts, now);
+            }
             Alarm::HeartbeatAck(target) => {
                 parts.detector.heartbeat_timed_out(parts.core, members.list(), now, target);
             }

@@ -111,6 +111,8 @@ names! {
     FILE_LABEL = "gossipd.file", Label, Daemon, 1;
     /// Key in the metadata of a member, with the value `indirect`: the daemon that lists the member does not reach it itself.
     REACH_KEY = "gossipd.reach", Label, Daemon, 4;
+    /// Key in the metadata of the daemon's own member, with the value `true`: it is isolated, and has heard no other node for 10 s.
+    CUT_OFF_KEY = "gossipd.cut-off", Label, Daemon, 10;
     /// Key in the metadata of a member, with the value `announced`: its machine shuts down.
     SHUTDOWN_KEY = "gossipd.shutdown", Label, Daemon, 4;
     /// Key in the metadata of a member, with the value `failing`: its disk refuses writes, so its endpoints may be outdated.

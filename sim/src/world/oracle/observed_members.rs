@@ -62,6 +62,8 @@ impl From<&Member> for Row {
             distance: _,
             tcp_only: _,
             is_unreached,
+            // Only of the observer itself, which has no row.
+            is_cut_off: _,
         } = member;
         Self {
             identity: swim.identity,

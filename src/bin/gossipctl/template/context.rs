@@ -10,6 +10,7 @@ use gossipd_core::reserved::HOSTS_LABEL;
 use minijinja::Value;
 use serde::Serialize;
 
+use super::substitutes::Selectors;
 use crate::api::{Endpoint, Member, Offer, Port, nearness, tags, weight};
 use crate::record::network::Protocol;
 use crate::record::{NodeId, Status};
@@ -80,6 +81,20 @@ impl EndpointView {
         (self.address, self.port, self.protocol, &self.node, &self.task)
     }
 
+    /// Whether a template with these selectors would select `other` wherever it selects this endpoint.
+    fn is_like(&self, other: &Self, selectors: &Selectors) -> bool {
+        let fields = [
+            ("address", self.address == other.address),
+            ("port", self.port == other.port),
+            ("hostport", self.hostport == other.hostport),
+            ("node", self.node == other.node),
+            ("task", self.task == other.task),
+        ];
+        self.protocol == other.protocol
+            && fields.iter().all(|(field, is_equal)| *is_equal || !selectors.tests(field))
+            && self.labels.named_by(selectors).eq(other.labels.named_by(selectors))
+    }
+
     fn listed_in(&self, service: &ServiceView) -> Listed {
         let place = (self.address, self.port, self.protocol);
         Listed { owner: self.owner, service: service.name.clone(), place, task: self.task.clone() }
@@ -107,6 +122,11 @@ pub(super) struct Labels(Value);
 impl Labels {
     fn of(map: &BTreeMap<String, String>) -> Self {
         Self(Value::from_object(map.clone()))
+    }
+
+    fn named_by<'a>(&'a self, selectors: &'a Selectors) -> impl Iterator<Item = (&'a String, &'a String)> {
+        let all = self.0.downcast_object_ref::<BTreeMap<String, String>>().into_iter().flatten();
+        all.filter(|(key, value)| selectors.names_label(key, value))
     }
 
     /// MiniJinja passes a `Value` on as it is. All other maps have keys and values of its own type.
@@ -140,6 +160,22 @@ fn best<'a>(
     }
     views.sort_by(|a, b| (a.address, a.port, &a.task).cmp(&(b.address, b.port, &b.task)));
     views
+}
+
+/// The list of a service on the node `me`, which is cut off. Endpoints with a [substitute](super::substitutes) on that node become
+/// fallbacks. A template that knows no fallbacks does not get them.
+fn with_substitutes(views: &[EndpointView], me: NodeId, selectors: &Selectors) -> Vec<EndpointView> {
+    let own: Vec<_> = views.iter().filter(|view| view.owner == me).collect();
+    let mut kept = Vec::new();
+    for view in views {
+        let has_substitute = view.owner != me && own.iter().any(|own| view.is_like(own, selectors));
+        if !has_substitute {
+            kept.push(view.clone());
+        } else if selectors.reads_priority() {
+            kept.push(EndpointView { priority: view.priority.saturating_add(1), ..view.clone() });
+        }
+    }
+    kept
 }
 
 /// One view for each port of the endpoint.
@@ -287,6 +323,18 @@ impl Context {
         let services =
             services.into_values().zip(names).map(|(service, config_name)| ServiceView { config_name, ..service });
         Self { services: services.collect(), nodes: self.nodes }
+    }
+
+    /// What a template gets instead of this context; `None`: this node is not cut off.
+    pub(super) fn own_first(&self, selectors: &Selectors) -> Option<Self> {
+        let me = self.nodes.iter().find(|node| node.member.is_cut_off())?.member.id;
+        let services = self.services.iter().map(|service| ServiceView {
+            name: service.name.clone(),
+            config_name: service.config_name.clone(),
+            endpoints: with_substitutes(&service.endpoints, me, selectors),
+            servers: with_substitutes(&service.servers, me, selectors),
+        });
+        Some(Self { services: services.collect(), nodes: self.nodes.clone() })
     }
 
     /// The endpoints of some nodes.

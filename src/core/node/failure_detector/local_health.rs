@@ -170,7 +170,7 @@ impl LocalHealth {
     }
 
     /// When the last authentic message arrived.
-    pub(super) const fn last_heard(&self) -> Instant {
+    pub(in crate::node) const fn last_heard(&self) -> Instant {
         self.heard
     }
 

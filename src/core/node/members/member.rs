@@ -120,6 +120,8 @@ pub struct Member {
     pub tcp_only: bool,
     /// The member is up, but this node does not reach it itself: the path between both is broken.
     pub is_unreached: bool,
+    /// The member is this node, which is isolated and has heard no other node for 10 s.
+    pub is_cut_off: bool,
     /// The spec of the node: what operators have set.
     pub spec: Arc<NodeSpec>,
 }
@@ -267,6 +269,7 @@ mod tests {
             distance: None,
             tcp_only: false,
             is_unreached: false,
+            is_cut_off: false,
             spec: Arc::default(),
         }
     }

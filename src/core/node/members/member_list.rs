@@ -107,7 +107,19 @@ impl From<MemberRef<'_>> for Member {
         let MemberRef { swim, status, since_ms, meta, heard, rtt, tcp_only, list } = member;
         let (distance, decided) = (list.distances.get(swim.identity.id, rtt), list.spec(swim.identity.id));
         let (meta, is_unreached) = (meta.cloned(), list.is_unreached(swim.identity.id));
-        Self { swim, status, since_ms, meta, heard, rtt, distance, tcp_only, is_unreached, spec: decided }
+        Self {
+            swim,
+            status,
+            since_ms,
+            meta,
+            heard,
+            rtt,
+            distance,
+            tcp_only,
+            is_unreached,
+            is_cut_off: false,
+            spec: decided,
+        }
     }
 }
 

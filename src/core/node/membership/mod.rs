@@ -21,6 +21,7 @@
 //! | `refutation`, `leave_reap` | this node's identity; leaving, and removing old members |
 //! | `forgotten` | members that have left the list |
 //! | `known_members` | members of the last process, from the disk |
+//! | `cut_off` | whether this node has heard no other node for long |
 //! | `clocks` | members whose wall clocks differ |
 //! | `suspicion_limit` | how often one member may suspect another |
 //! | `preformed_cluster` | clusters that are formed at their start, for the simulator |
@@ -28,6 +29,7 @@
 mod buckets;
 mod clocks;
 mod completeness;
+mod cut_off;
 mod first_sync;
 mod foca_adapter;
 mod foca_config;
@@ -84,6 +86,8 @@ pub(in crate::node) struct Members {
     meta: Arc<NodeMeta>,
     signed_meta: SignedMeta,
     started_ms: u64,
+    /// See [`Member::is_cut_off`](super::Member::is_cut_off).
+    is_cut_off: bool,
     generations: OwnGenerations,
     /// Members told of the leave so far.
     leave_pushes: Vec<NodeId>,
@@ -119,6 +123,7 @@ impl Members {
             meta: Arc::new(meta),
             signed_meta,
             started_ms: now.unix_ms,
+            is_cut_off: false,
             generations: OwnGenerations::new(me.generation),
             leave_pushes: Vec::new(),
             metas: MetaExchange::default(),

@@ -97,6 +97,7 @@ impl Members {
             distance: None,
             tcp_only: false,
             is_unreached: false,
+            is_cut_off: self.is_cut_off,
             spec: self.list.spec(core.me.id),
         }
     }

@@ -89,10 +89,10 @@ mod tests {
 
     use super::super::query::parse;
     use super::*;
-    use crate::api::{Endpoint, Member, Port};
+    use crate::api::{CUT_OFF_KEY, Endpoint, Member, Port};
     use crate::record::NodeId;
-    use crate::record::network::EndpointId;
     use crate::record::network::Protocol::{Tcp, Udp};
+    use crate::record::network::{EndpointId, EndpointState};
 
     fn member(number: u8, status: &str) -> Member {
         let fields = json!({
@@ -146,6 +146,34 @@ mod tests {
         // fabio reads all checks, and drops each instance of a node whose own check is critical.
         let critical = ask(suspect(), "/v1/health/state/critical", "");
         assert_eq!(Vec::from_iter(critical.iter().map(|check| &check["ServiceName"])), ["web"]);
+    }
+
+    #[test]
+    fn instance_of_another_node_is_critical_only_if_this_node_is_cut_off_and_has_one_that_matches() {
+        let on = |node: u8, number: u8, service: &str, tag: &str| Endpoint {
+            node: NodeId::from_bytes([node; 16]),
+            id: EndpointId::from_bytes([number; 16]),
+            addresses: vec![format!("10.0.0.{node}/32")],
+            labels: [("k".to_owned(), tag.to_owned())].into(),
+            ..endpoint(service, "enabled")
+        };
+        let disabled = Endpoint { state: EndpointState::Disabled, ..on(1, 4, "db", "a") };
+        let endpoints = [on(1, 1, "web", "a"), on(2, 2, "web", "b"), on(2, 3, "db", "b"), disabled];
+        let metadata = [(CUT_OFF_KEY.to_owned(), "true".to_owned())].into();
+        let members = [Member { is_self: true, metadata, ..member(1, "ready") }, member(2, "ready")];
+        let catalog = Catalog::of(Changes::of(members.iter(), endpoints.iter()), "dc1", false);
+        for (path, parameters, field, expected) in [
+            ("health/service/web", "passing", "/Service/Address", json!(["10.0.0.1"])),
+            ("health/service/web", "passing&tag=k=b", "/Service/Address", json!(["10.0.0.2"])),
+            ("health/service/db", "passing", "/Service/Address", json!(["10.0.0.2"])),
+            ("health/checks/web", "", "/Status", json!(["passing", "critical"])),
+            ("health/state/critical", "", "/ServiceName", json!(["db", "web"])),
+            ("catalog/service/web", "", "/ServiceAddress", json!(["10.0.0.1", "10.0.0.2"])),
+        ] {
+            let answer = catalog.answer(&parse(&format!("/v1/{path}"), parameters, "dc1").unwrap().0);
+            let found = answer.as_array().unwrap().iter().map(|entry| entry.pointer(field).unwrap().clone());
+            assert_eq!(found.collect::<Value>(), expected, "{path}?{parameters}");
+        }
     }
 
     #[test]

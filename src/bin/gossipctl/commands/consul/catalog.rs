@@ -2,12 +2,15 @@
 //!
 //! The [last resort](Offer::LastResort) of a service is passing, and so is the check `serfHealth` of its node. In answers about all
 //! services, the other instances of that node are critical by their own checks.
+//!
+//! While this node is cut off, the instances of other nodes are critical in the same way if [an own instance](own_first) matches the question.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use gossipd_core::reserved::LABEL_PREFIX;
+use gossipd_core::traffic::own_first;
 use serde_json::{Value, json};
 
 use super::query::{Query, Route};
@@ -44,34 +47,51 @@ struct Instance {
     is_outdated: bool,
 }
 
-/// The instances of an answer that pass although their nodes are suspect: by node and id.
-struct LastResort<'a>(BTreeMap<NodeId, BTreeSet<&'a str>>);
+/// The instances of an answer whose checks do not follow from the status of their nodes.
+#[derive(Default)]
+struct Exceptions<'a> {
+    /// They pass although their nodes are suspect: by node and id.
+    last_resort: BTreeMap<NodeId, BTreeSet<&'a str>>,
+    /// They are critical although their nodes are ready, as this node is cut off and has an instance of its own.
+    substituted: BTreeSet<(NodeId, &'a str)>,
+}
 
-impl<'a> LastResort<'a> {
+impl<'a> Exceptions<'a> {
     /// `matching`: all instances that match the question.
     fn among(matching: impl Iterator<Item = (&'a Node, &'a Instance)>) -> Self {
         let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (_, instance) in matching {
+        for (node, instance) in matching {
             if let Some(offer) = instance.offer {
-                by_service.entry(instance.service.to_lowercase()).or_default().push((offer, instance));
+                by_service.entry(instance.service.to_lowercase()).or_default().push((offer, node, instance));
             }
         }
-        let mut chosen: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for (offer, instance) in by_service.into_values().flat_map(|all| Offer::best(all, |(offer, _)| *offer)) {
-            if offer == Offer::LastResort {
-                chosen.entry(instance.node).or_default().insert(instance.id.as_str());
+
+        let mut exceptions = Self::default();
+        for offered in by_service.into_values() {
+            let best = Offer::best(offered, |(offer, ..)| *offer);
+            exceptions.substituted.extend(best.iter().map(|&(.., instance)| (instance.node, instance.id.as_str())));
+            for (offer, _, instance) in own_first(best, |(_, node, _)| node.member.is_cut_off()) {
+                exceptions.substituted.remove(&(instance.node, instance.id.as_str()));
+                if offer == Offer::LastResort {
+                    exceptions.last_resort.entry(instance.node).or_default().insert(instance.id.as_str());
+                }
             }
         }
-        Self(chosen)
+        exceptions
+    }
+
+    fn is_substituted(&self, instance: &Instance) -> bool {
+        self.substituted.contains(&(instance.node, instance.id.as_str()))
     }
 
     fn node_checks(&self, node: &Node) -> Vec<Value> {
-        node.checks(self.0.contains_key(&node.member.id))
+        node.checks(self.last_resort.contains_key(&node.member.id))
     }
 
     fn instance_checks(&self, (node, instance): (&Node, &Instance)) -> Vec<Value> {
-        let is_passed_over = self.0.get(&instance.node).is_some_and(|chosen| !chosen.contains(instance.id.as_str()));
-        instance.checks(node, is_passed_over)
+        let chosen = self.last_resort.get(&instance.node);
+        let is_passed_over = chosen.is_some_and(|chosen| !chosen.contains(instance.id.as_str()));
+        instance.checks(node, is_passed_over || self.is_substituted(instance))
     }
 }
 
@@ -290,9 +310,9 @@ impl Catalog {
         let on = |id: NodeId| all().filter(move |(_, instance)| instance.node == id);
         match &query.route {
             Route::HealthOfService(name) => {
-                let last_resort = LastResort::among(of_service(name));
+                let exceptions = Exceptions::among(of_service(name));
                 Value::from_iter(of_service(name).filter_map(|(node, instance)| {
-                    let checks = [last_resort.node_checks(node), last_resort.instance_checks((node, instance))].concat();
+                    let checks = [exceptions.node_checks(node), exceptions.instance_checks((node, instance))].concat();
                     let is_listed = !query.passing || checks.iter().all(|check| has_state(check, "passing"));
                     is_listed.then(
                         || json!({ "Node": node.json(datacenter, "Meta"), "Service": instance.json(), "Checks": checks }),
@@ -300,18 +320,21 @@ impl Catalog {
                 }))
             }
             Route::Checks(state) => {
-                let last_resort = LastResort::among(all());
-                let of_nodes = nodes().flat_map(|node| last_resort.node_checks(node));
-                let checks = of_nodes.chain(all().flat_map(|found| last_resort.instance_checks(found)));
+                let exceptions = Exceptions::among(all());
+                let of_nodes = nodes().flat_map(|node| exceptions.node_checks(node));
+                let checks = of_nodes.chain(all().flat_map(|found| exceptions.instance_checks(found)));
                 checks.filter(|check| state == "any" || has_state(check, state)).collect()
             }
             Route::ChecksOfService(name) => {
-                of_service(name).flat_map(|(node, instance)| instance.checks(node, false)).collect()
+                let exceptions = Exceptions::among(of_service(name));
+                let checks =
+                    |(node, instance): (&Node, &Instance)| instance.checks(node, exceptions.is_substituted(instance));
+                of_service(name).flat_map(checks).collect()
             }
             Route::ChecksOfNode(name) => Value::from_iter(named(name).into_iter().flat_map(|node| {
-                let last_resort = LastResort::among(all());
-                let of_instances = on(node.member.id).flat_map(|found| last_resort.instance_checks(found));
-                Vec::from_iter(last_resort.node_checks(node).into_iter().chain(of_instances))
+                let exceptions = Exceptions::among(all());
+                let of_instances = on(node.member.id).flat_map(|found| exceptions.instance_checks(found));
+                Vec::from_iter(exceptions.node_checks(node).into_iter().chain(of_instances))
             })),
             Route::Services => {
                 let mut services = BTreeMap::<_, BTreeSet<_>>::new();
@@ -442,8 +465,8 @@ impl Instance {
         own.map(|(key, value)| (format!("Service{}", key.replace("Service", "Name")), value)).chain(of_node).collect()
     }
 
-    /// Each instance has a check of its own: fabio drops instances without a check. `is_passed_over`: its node is suspect, and passes
-    /// for the sake of other instances.
+    /// Each instance has a check of its own: fabio drops instances without a check. `is_passed_over`: the check of its node
+    /// passes, but the instance should get no traffic.
     fn checks(&self, node: &Node, is_passed_over: bool) -> Vec<Value> {
         let disabled = (!matches!(self.state, EndpointState::Enabled | EndpointState::Unhealthy)).then(|| {
             let id = format!("_service_maintenance:{}", self.id);

@@ -3,7 +3,7 @@
 use gossipd::cli::table::printable;
 
 use crate::api::watch::{Change, Item, Line, Object, Values};
-use crate::api::{Attachment, Conflict, Endpoint, Member, SHUTDOWN_KEY, STORAGE_KEY, SpecEntry};
+use crate::api::{Attachment, CUT_OFF_KEY, Conflict, Endpoint, Member, SHUTDOWN_KEY, STORAGE_KEY, SpecEntry};
 use crate::names::Names;
 use crate::record::Status;
 use crate::record::network::EndpointState;
@@ -129,6 +129,7 @@ fn member_diff(old: Option<&Member>, new: Option<&Member>) -> String {
         ("data path ", old.data_path_addr.map(|a| a.to_string()), new.data_path_addr.map(|a| a.to_string())),
         ("version ", old.version.clone(), new.version.clone()),
         ("reach ", reach(old), reach(new)),
+        ("cut off ", old.metadata.get(CUT_OFF_KEY).cloned(), new.metadata.get(CUT_OFF_KEY).cloned()),
         ("shutdown ", old.metadata.get(SHUTDOWN_KEY).cloned(), new.metadata.get(SHUTDOWN_KEY).cloned()),
         ("storage ", old.metadata.get(STORAGE_KEY).cloned(), new.metadata.get(STORAGE_KEY).cloned()),
     ];
