@@ -198,6 +198,7 @@ struct File {
     on_terminate: Option<String>,
     restart_grace: Option<String>,
     forget_after: Option<String>,
+    avoid_broken_links: Option<bool>,
     labels: BTreeMap<String, String>,
     instance_data: Option<PathBuf>,
     api: ApiTable,
@@ -647,6 +648,7 @@ impl Settings {
             protocol: Protocol {
                 forget_after: forget_after.checked(retention)?.flatten(),
                 restart_grace: Duration::from_secs(restart_grace_s.into()),
+                avoid_broken_links: file.avoid_broken_links.unwrap_or(true),
                 ..file.protocol.over(profile)?
             },
         })

@@ -19,7 +19,7 @@ fn regions(seed: u64, sizes: [usize; 3]) -> (World, [Vec<HostId>; 3]) {
 }
 
 /// The hosts that the node on `observer` does not reach itself.
-fn unreached(world: &World, observer: HostId) -> Vec<HostId> {
+pub(crate) fn unreached(world: &World, observer: HostId) -> Vec<HostId> {
     world.hosts().filter(|host| world.row(observer, *host).is_some_and(|row| row.is_unreached)).collect()
 }
 

@@ -21,6 +21,7 @@ mod late;
 mod links;
 mod lying_member;
 mod machines;
+mod near_links;
 mod overlaps;
 mod real;
 mod reference;

@@ -19,7 +19,7 @@ pub(super) fn links(members: &[Member], me: NodeId) -> Vec<String> {
         behind.entry(region(member)).or_default().push(name(member));
     }
     let from = own.map_or_else(|| "this node".to_owned(), |own| format!("this node in region {own}"));
-    let link = |(region, names): (Option<&str>, Vec<String>)| match region {
+    let link = |(region, names): (Option<&str>, Vec<String>)| match region.filter(|region| Some(*region) != own) {
         Some(region) => format!("from {from} to region {region} ({})", list(&names)),
         None => format!("from {from} to {}", list(&names)),
     };
@@ -32,6 +32,7 @@ pub(super) fn report(links: &[String]) -> Option<(String, String)> {
         "the link {} is broken: these members are ready, but traffic from here avoids their endpoints as long as a service has others",
         links.join(", and ")
     );
-    let remedy = "repair the route, the VPN or the firewall between these machines; traffic returns by itself";
+    let remedy = "repair the route, the VPN or the firewall between these machines; traffic returns by itself; \
+        if only the port of gossipd is closed on purpose, set 'avoid_broken_links = false' at the top of this node's configuration, and restart gossipd";
     (!links.is_empty()).then(|| (what, remedy.to_owned()))
 }

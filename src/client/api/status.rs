@@ -260,7 +260,7 @@ finding_codes! {
     RegionLossy = "region-lossy" by "doctor",
     /// The way to a region and back takes longer than any cable needs.
     RegionSlow = "region-slow" by "doctor",
-    /// This node does not reach members that others reach: the link between their regions is broken.
+    /// This node does not reach members that others reach: the link to them is broken.
     LinkBroken = "link-broken" by "status",
     /// A manager waits for its unlock key.
     ManagerLocked = "manager-locked" by "status",

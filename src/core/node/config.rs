@@ -107,6 +107,9 @@ pub struct Config {
     /// The window that this node announces for its restarts. If several nodes start together, it waits so long for the others, within
     /// 10 to 60 s.
     pub restart_grace: Duration,
+    /// Whether the endpoints of a ready member come last while this node does not reach the member itself. Turn it off where only the
+    /// port of gossipd is closed between some members.
+    pub avoid_broken_links: bool,
     /// How long a session key for datagrams is used, on average. It must be more than 80 s.
     /// * Lower: a key that is stolen from memory opens less; each change costs one broadcast of node metadata.
     /// * Higher: fewer broadcasts.
@@ -142,6 +145,7 @@ impl Config {
             down_retention: Duration::from_secs(72 * 3_600),
             forget_after: None,
             restart_grace: Duration::from_secs(10),
+            avoid_broken_links: true,
             session_key_ttl: Duration::from_secs(12 * 3_600),
             #[cfg(feature = "mutants")]
             mutant: None,

@@ -91,6 +91,8 @@ pub(super) enum RpcPurpose {
     IndirectProbe(NodeId, NodeId),
     /// A check of the direct path to this member.
     DirectPath(NodeId),
+    /// The same for a near member.
+    NearPath(NodeId),
     /// A reachability test of this node's, of that member.
     TestReachability(NodeId),
     /// The way back to a member that tests this node.
@@ -105,6 +107,7 @@ impl RpcPurpose {
             Self::Probe(_)
                 | Self::IndirectProbe(..)
                 | Self::DirectPath(_)
+                | Self::NearPath(_)
                 | Self::TestReachability(_)
                 | Self::Callback(_)
         )

@@ -486,6 +486,7 @@ impl Node {
                 parts.detector.handle_indirect_connection(parts.core, now, (target, requester), outcome.map(answer));
             }
             RpcPurpose::DirectPath(id) => parts.detector.path_connected(parts.core, now, id, &outcome),
+            RpcPurpose::NearPath(id) => parts.detector.near_path_connected(id, &outcome),
             RpcPurpose::TestReachability(id) => {
                 reachability.handle_reply(parts.core, members.list(), now, id, outcome);
             }
@@ -789,6 +790,7 @@ impl Node {
                 parts.detector.handle_indirect_timer(parts.core, members.list(), now, (target, requester));
             }
             Alarm::DirectPaths => members.check_paths(parts, now),
+            Alarm::NearPaths => members.check_near_paths(parts, now),
             Alarm::Reachability(nonce) => reachability.handle_timer(parts.core, members.list(), now, nonce),
             Alarm::Deltas => parts.endpoints.send_queued(parts.core, members.list(), now),
             Alarm::ReceivedDeltas => parts.endpoints.apply_received(parts.core, members.list(), now),

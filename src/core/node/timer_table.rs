@@ -68,6 +68,8 @@ pub(super) enum Alarm {
     IndirectProbe(NodeId, NodeId),
     /// Next step of the checks of direct paths.
     DirectPaths,
+    /// Next step of the checks of paths to near members.
+    NearPaths,
     /// Ask for outstanding acknowledgements of that question.
     Acks(u32),
     /// The program that applies endpoint tables on this node has not reported for too long.

@@ -1,4 +1,4 @@
-//! A broken link between two regions while a third region reaches both, with real daemons.
+//! A broken link between two regions or two nodes while others reach both ends, with real daemons.
 
 use std::time::Instant;
 
@@ -107,4 +107,44 @@ fn no_node_is_down_and_both_sides_avoid_the_endpoints_behind_the_link_until_it_h
         wait_for("the finding to end", || finding(host).map_or(Ok(()), Err));
         stream.assert_affected_only(&[]);
     }
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn near_member_behind_a_broken_link_comes_last_until_the_setting_of_the_finding_turns_that_off() {
+    if !can_run_fleet() || !has_programs(&["dig"]) {
+        return;
+    }
+    let mut fleet = Fleet::with(4, Family::V4, |node| node.with_flags(&["--dns-listen", "127.0.0.1:8600"]));
+    let manager = &fleet.hosts[3].node;
+    manager.init();
+    in_parallel(&fleet.hosts[..3], |host| host.node.join(manager, "worker"));
+    wait_all_ready(&fleet.nodes());
+    for at in [0, 1, 2] {
+        fleet.hosts[at].node.ctl(&["endpoint", "add", "--wait", "web", "--port", "80"]).ok();
+    }
+
+    fleet.cut(&[0], &[1]);
+    fleet.cut(&[1], &[0]);
+    wait_for_addresses(&fleet, 0, "web", &[0, 2]);
+    wait_for_addresses(&fleet, 1, "web", &[1, 2]);
+    wait_for_addresses(&fleet, 3, "web", &[0, 1, 2]);
+    assert!(finding(&fleet.hosts[0]).unwrap().contains(&fleet.hosts[1].node.name));
+
+    let status = fleet.hosts[0].node.get("/v1/status").json();
+    let found = status["findings"].as_array().unwrap().iter().find(|found| found["code"] == "link-broken").unwrap();
+    let setting = found["remedy"].as_str().unwrap().split('\'').nth(1).unwrap();
+    fleet.hosts[0].node.set_config(setting);
+    fleet.hosts[0].node.terminate_and_restart();
+    wait_for_addresses(&fleet, 0, "web", &[0, 1, 2]);
+
+    // The second of two later checks ends after the check that the restarted node would have made.
+    for at in [2, 3] {
+        fleet.cut(&[1], &[at]);
+        wait_for_addresses(&fleet, at, "web", &[0, 2]);
+        fleet.hosts[at].heals();
+        wait_for_addresses(&fleet, at, "web", &[0, 1, 2]);
+    }
+    assert_eq!(finding(&fleet.hosts[0]), None);
+    wait_for_addresses(&fleet, 0, "web", &[0, 1, 2]);
 }

@@ -6,7 +6,7 @@
 //!
 //! A check ends with the first ack, or with any answer of the member's kernel over TCP. A member that answers none of
 //! [`PINGS`] pings and no connection is *unreached*. With 20 % loss, that happens to one check in 10⁹. An unreached member is
-//! pinged slowly, until it acks [`ACKS`] pings in a row.
+//! pinged slowly, until it acks [`ACKS`] pings in a row. The same holds for a near member that `near_paths` has found unreached.
 //!
 //! The result stays on this node. It changes no status.
 
@@ -14,8 +14,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::decision::Tcp;
+use super::near_paths::has_enabled_endpoint;
 use super::{Detector, ping, tcp_result, timeouts};
 use crate::node::context::{Context, RpcPurpose};
+use crate::node::endpoints::store::EndpointStore;
 use crate::node::events::RpcError;
 use crate::node::members::member::SwimState;
 use crate::node::members::member_list::MemberList;
@@ -55,12 +57,14 @@ struct Check {
     silent_from: Option<Instant>,
     lost_from: Option<Instant>,
     tcp: Tcp,
+    /// The member is near, so it is watched only while it has an enabled endpoint.
+    is_near: bool,
 }
 
 impl Check {
     const fn new(now: Now) -> Self {
         let (began, next_ping, tcp) = (now.mono, now.mono, Tcp::NotTried);
-        Self { began, next_ping, unanswered: 0, acks: 0, silent_from: None, lost_from: None, tcp }
+        Self { began, next_ping, unanswered: 0, acks: 0, silent_from: None, lost_from: None, tcp, is_near: false }
     }
 
     /// Notes a ping, whose ack takes `wait` at most.
@@ -105,6 +109,15 @@ impl DirectPaths {
         });
     }
 
+    /// Pings a near member that is unreached from now on, until it answers.
+    pub(super) fn watch_near(&mut self, core: &mut Context, now: Now, id: NodeId) {
+        let since = Some(now.mono);
+        let lost =
+            Check { unanswered: PINGS, silent_from: since, lost_from: since, tcp: Tcp::Timeout, ..Check::new(now) };
+        self.checks.insert(id, Check { is_near: true, ..lost });
+        core.timers.set_by(now.mono + PAUSE, Alarm::DirectPaths);
+    }
+
     /// This node or a neighbour has missed the far member `missed`: checks the paths to all far members.
     pub(super) fn check_all(&mut self, core: &mut Context, members: &MemberList, now: Now, missed: NodeId) {
         self.check(core, now, missed);
@@ -136,6 +149,7 @@ impl DirectPaths {
 impl Detector {
     /// A member has acked a ping.
     pub(in crate::node) fn path_acked(&mut self, core: &mut Context, members: &MemberList, now: Now, id: NodeId) {
+        self.near_paths.answered(id);
         if !members.is_unreached(id) {
             self.paths.checks.remove(&id);
         } else if let Some(check) = self.paths.checks.get_mut(&id) {
@@ -167,18 +181,20 @@ impl Detector {
         &mut self,
         core: &mut Context,
         members: &MemberList,
+        tables: &EndpointStore,
         now: Now,
     ) -> Vec<(NodeId, bool)> {
         let mut changes = Vec::new();
         let (checks, health) = (&mut self.paths.checks, &self.health);
         checks.retain(|id, check| {
             let Some(swim) = members.swim(*id).filter(SwimState::is_active) else { return false };
-            let is_over = check.acks >= ACKS || !core.phase.is_member();
+            let is_needless = check.is_near && check.next_ping <= now.mono && !has_enabled_endpoint(tables, *id);
+            let is_over = check.acks >= ACKS || is_needless || !core.phase.is_member();
             // A suspect may have failed, and a node that hears no member knows nothing about single paths.
             let is_certain = swim.liveness == Liveness::Alive && health.is_reliable(now);
             let is_lost = check.has_failed(now) && is_certain && health.last_heard() > check.began;
             let was_unreached = members.is_unreached(*id);
-            let is_unreached = !is_over && (was_unreached || is_lost);
+            let is_unreached = !is_over && (was_unreached || is_lost && core.config.avoid_broken_links);
             changes.extend((is_unreached != was_unreached).then_some((*id, is_unreached)));
             !is_over
         });
@@ -210,7 +226,8 @@ impl DirectPaths {
                 }
             }
             // A member that waits for its TCP probe, or for the end of a suspicion, is judged soon after.
-            if check.lost_from.is_some_and(|from| from <= now.mono) && !members.is_unreached(*id) {
+            let may_be_marked = core.config.avoid_broken_links && !members.is_unreached(*id);
+            if may_be_marked && check.lost_from.is_some_and(|from| from <= now.mono) {
                 check.next_ping = check.next_ping.min(now.mono + core.config.probe_period);
             }
         }

@@ -64,6 +64,7 @@
 //! | `history` | recent false alarms about each member |
 //! | `local_health`, `full_link` | whether this node works well enough to judge, and what it sends while its link is full |
 //! | `direct_paths` | far members that are ready, but that this node does not reach itself |
+//! | `near_paths` | the same for near members |
 //! | `restarts` | watches the machine of a member that has announced a restart |
 
 mod answers;
@@ -75,6 +76,7 @@ mod heartbeat;
 mod history;
 pub(in crate::node) mod indirect_probe;
 pub(in crate::node) mod local_health;
+mod near_paths;
 mod probe;
 mod probers;
 mod probing;
@@ -92,6 +94,7 @@ use self::heartbeat::Heartbeats;
 use self::history::History;
 use self::indirect_probe::IndirectProbe;
 use self::local_health::LocalHealth;
+use self::near_paths::NearPaths;
 use self::probe::Probe;
 use super::context::{Context, RpcPurpose};
 use super::counters::PacketKind;
@@ -159,6 +162,7 @@ pub(super) struct Detector {
     unconfirmed: BTreeSet<NodeId>,
     heartbeats: Heartbeats,
     paths: DirectPaths,
+    near_paths: NearPaths,
     history: History,
     health: LocalHealth,
     /// When members got their last ack, while this node [spares its link](Detector::spares_link).

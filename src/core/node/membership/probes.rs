@@ -356,10 +356,21 @@ impl Members {
 
     /// The next step of the checks of direct paths. Listeners learn which members this node does not reach itself.
     pub(in crate::node) fn check_paths(&mut self, parts: &mut Parts<'_>, now: Now) {
-        for (id, is_unreached) in parts.detector.check_paths(parts.core, &self.list, now) {
-            if let Some(Change { old, new }) = self.list.set_unreached(id, is_unreached) {
-                parts.core.member_event(Cause::Metadata, old.map(Box::new), Some(Box::new(new)));
-            }
+        for (id, is_unreached) in parts.detector.check_paths(parts.core, &self.list, parts.endpoints.store(), now) {
+            self.set_unreached(parts.core, id, is_unreached);
+        }
+    }
+
+    /// The same for near members.
+    pub(in crate::node) fn check_near_paths(&mut self, parts: &mut Parts<'_>, now: Now) {
+        for id in parts.detector.check_near_paths(parts.core, &self.list, parts.endpoints.store(), now) {
+            self.set_unreached(parts.core, id, true);
+        }
+    }
+
+    fn set_unreached(&mut self, core: &mut Context, id: NodeId, is_unreached: bool) {
+        if let Some(Change { old, new }) = self.list.set_unreached(id, is_unreached) {
+            core.member_event(Cause::Metadata, old.map(Box::new), Some(Box::new(new)));
         }
     }
 
@@ -374,6 +385,7 @@ impl Members {
         outcome: Result<Option<Answer>, RpcError>,
     ) {
         parts.detector.path_connected(parts.core, now, target, &outcome);
+        parts.detector.probe_connected(parts.core, &self.list, parts.endpoints.store(), now, target, &outcome);
         if !parts.detector.is_probing(target) {
             return;
         }
