@@ -128,6 +128,10 @@ mutants! {
     TrustEmptyNetwork = "trust-empty-network",
     /// The lowest node id gets an address, whichever endpoint had it first.
     IgnoreClaims = "ignore-claims",
+    /// A node that hears no other node does not prefer its own endpoints.
+    NeverCutOff = "never-cut-off",
+    /// The node does not check its paths to near members.
+    NoNearChecks = "no-near-checks",
 }
 
 impl Mutant {

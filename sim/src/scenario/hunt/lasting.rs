@@ -13,6 +13,7 @@ use super::parts::{Call, CallKind};
 use super::{Draft, MS, SECOND_US};
 use crate::scenario::plan::{Disk, Effect, Fault, Path, SpecSetting, What};
 use crate::world::promises::deadlines::Deadlines;
+use crate::world::promises::reach::BROKEN_LINK_US;
 
 /// Faults with which a node still answers in some way. Blocked UDP is the most frequent of them in real clusters.
 const ILLNESSES: [FaultKind; 9] = [
@@ -202,6 +203,25 @@ impl Draft {
         let last: Vec<_> = all.choose(&mut self.rng).copied().into_iter().collect();
         self.cut(&last, &all, effect, false, at_us..last_us);
         last_us
+    }
+
+    /// The link between two nodes fails, and another node loses all its links. Both faults outlast the time in which answers have
+    /// to avoid the endpoints behind them. Returns when they end.
+    pub(super) fn lose_links(&mut self, at_us: u64, deadlines: Deadlines) -> u64 {
+        let members = self.lasting_members(at_us);
+        let [one, other, third, rest @ ..] = members.as_slice() else { return at_us };
+        // The nodes that have just returned have to list each other first.
+        let from_us = at_us + 5 * SECOND_US;
+        let length_us = BROKEN_LINK_US + deadlines.far_us + 3 * SECOND_US;
+        let effect = self.any_cut();
+        let path = Path { from: vec![*one], to: vec![*other], both: self.chance(70), ..Path::default() };
+        self.add(What::Net { path, effect }, Vec::new(), from_us..from_us + length_us);
+
+        // The broken link needs a third node that reaches both ends.
+        let (lone, lost_us) = rest.first().map_or((*third, from_us + length_us), |fourth| (*fourth, from_us));
+        let others: Vec<_> = (0..self.nodes).filter(|host| *host != lone).collect();
+        self.cut(&[lone], &others, effect, false, lost_us..lost_us + length_us);
+        lost_us + length_us
     }
 
     /// Ends all work and all faults that can end, and returns when the lists can be compared.

@@ -132,6 +132,9 @@ impl Draft {
         if !self.has_witness {
             at_us += self.open_with_death(deadlines);
         }
+        if self.plan.services.is_some() && self.chance(40) {
+            at_us = self.lose_links(at_us, deadlines);
+        }
         self.last_calm(at_us, deadlines)
     }
 

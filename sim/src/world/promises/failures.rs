@@ -228,7 +228,7 @@ impl World {
     // ---- any observer --------------------------------------------------------------------------------------------
 
     /// The working hosts whose packets can reach `observer`, directly or through each other.
-    fn audible_hosts(&self, observer: HostId) -> BTreeSet<HostId> {
+    pub(super) fn audible_hosts(&self, observer: HostId) -> BTreeSet<HostId> {
         let cuts: Vec<_> = self.disturbances(Harm::Silence).filter_map(Disturbance::lasting_cut).collect();
         let mut others: Vec<_> =
             self.running().filter(|other| *other != observer && self.failure_of(*other).is_none()).collect();

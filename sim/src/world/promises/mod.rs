@@ -11,6 +11,7 @@
 //! | `deadlines` | the times that follow from the constants |
 //! | `members`, `data`, `own_services` | how late: what calm nodes have to show |
 //! | `failures` | how late a failure shows, also beside other faults |
+//! | `reach` | how late answers avoid the endpoints that a node cannot reach |
 //! | `views`, `starts` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
 //! | `claims` | whether a node may say that it is isolated, not joined or muted |
 //! | `attaches`, `addresses` | what a network agent relies on: whole tables, and who owns an address |
@@ -29,6 +30,7 @@ mod early;
 mod failures;
 mod members;
 mod own_services;
+pub(crate) mod reach;
 mod starts;
 mod told_calls;
 mod told_specs;
@@ -72,6 +74,7 @@ enum Topic {
     Isolated,
     Joining,
     Muted,
+    Reach,
 }
 
 /// The state of all rules.
@@ -133,6 +136,7 @@ impl World {
         self.judge_claims(&look);
         self.judge_members(&look);
         self.judge_failures(&look);
+        self.judge_reach(&look);
         self.judge_views(&look);
         self.judge_data(&look);
         self.judge_own_services();

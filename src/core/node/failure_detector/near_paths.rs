@@ -18,6 +18,7 @@ use crate::node::context::{Context, RpcPurpose};
 use crate::node::endpoints::store::EndpointStore;
 use crate::node::events::RpcError;
 use crate::node::members::member_list::MemberList;
+use crate::node::mutants::Mutant;
 use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::network::EndpointState;
@@ -80,7 +81,8 @@ pub(super) fn has_enabled_endpoint(tables: &EndpointStore, id: NodeId) -> bool {
 impl NearPaths {
     /// Checks the path to a member if it needs that.
     fn check(&mut self, core: &mut Context, members: &MemberList, tables: &EndpointStore, now: Now, id: NodeId) {
-        let is_wanted = core.config.avoid_broken_links && !members.is_remote(id);
+        let is_wanted =
+            core.config.avoid_broken_links && !members.is_remote(id) && !core.config.has(Mutant::NoNearChecks);
         let is_known = members.is_unreached(id) || self.checks.contains_key(&id);
         if is_wanted && !is_known && has_enabled_endpoint(tables, id) {
             self.checks.insert(id, Check::default());

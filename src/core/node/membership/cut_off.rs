@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Members;
 use crate::node::cause::Cause;
+use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
 use crate::node::time::Now;
 
@@ -23,7 +24,7 @@ impl Members {
             now.mono >= health.last_heard() + SILENCE && now.mono >= health.isolation_changed() + ISOLATION_MIN;
         // Only an answer clears the mark: a node that cannot send still hears the members that search for it.
         let is_cut_off = health.is_isolated() && (self.is_cut_off || is_due);
-        if is_cut_off == self.is_cut_off {
+        if is_cut_off == self.is_cut_off || parts.core.config.has(Mutant::NeverCutOff) {
             return;
         }
 
