@@ -8,12 +8,16 @@ use std::thread;
 use std::time::Instant;
 
 use gossip_sim::Plan;
-use gossipd::api::Endpoint;
+use gossipd::api::{Endpoint, Member};
+use gossipd::record::NodeId;
 use gossipd::record::near::{PREFER_LABEL, REGION_LABEL, ZONE_LABEL};
+use gossipd_core::traffic::own_first;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 const QUESTION: &str = "GET /v1/watch/usable?near=true&last_resort=true HTTP/1.0\r\nHost: gossipd\r\n\r\n";
+/// Unlike DNS, the usable endpoints do not follow when the node is cut off. Its own member tells that.
+const MEMBERS: &str = "GET /v1/watch?topics=members HTTP/1.0\r\nHost: gossipd\r\n\r\n";
 /// The name of a task, before the number of its slot.
 const TASK: &str = "web.";
 
@@ -34,6 +38,34 @@ struct Usable {
     endpoints: Vec<Endpoint>,
 }
 
+/// A line of the stream of members.
+#[derive(Deserialize)]
+struct MemberChange {
+    new: Member,
+}
+
+/// What a client has read.
+struct Known {
+    client: usize,
+    answers: Answers,
+    usable: Option<Vec<Endpoint>>,
+    /// Its own node, while that is cut off.
+    cut_off: Option<NodeId>,
+}
+
+impl Known {
+    /// Takes news, and records the answer that follows from it.
+    fn change(known: &Mutex<Self>, news: impl FnOnce(&mut Self)) {
+        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        news(&mut known);
+
+        let is_own = |endpoint: &Endpoint| known.cut_off == Some(endpoint.node);
+        let endpoints = known.usable.clone().map(|usable| own_first(usable, is_own));
+        let mut answers = known.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        answers.push(Answer { at: Instant::now(), client: known.client, endpoints });
+    }
+}
+
 /// Whether a plan has clients. Beside a program, only a bound on requests needs them.
 pub(super) fn are_needed(plan: &Plan) -> bool {
     let has_bound = plan.bounds.iter().any(|bound| bound.name.starts_with("requests_") && bound.has_limit());
@@ -42,19 +74,32 @@ pub(super) fn are_needed(plan: &Plan) -> bool {
 
 /// Records the answers of the daemon on a host until it ends.
 pub(super) fn ask(socket: &Path, client: usize, answers: Answers) -> std::io::Result<()> {
-    let mut stream = UnixStream::connect(socket)?;
-    stream.write_all(QUESTION.as_bytes())?;
+    let lines = |question: &str| -> std::io::Result<_> {
+        let mut stream = UnixStream::connect(socket)?;
+        stream.write_all(question.as_bytes())?;
+        Ok(BufReader::new(stream).lines().map_while(Result::ok))
+    };
+    let usable_lines = lines(QUESTION)?;
+    let member_lines = lines(MEMBERS)?;
+    let of_usable = Arc::new(Mutex::new(Known { client, answers, usable: None, cut_off: None }));
+    let of_members = Arc::clone(&of_usable);
+
     thread::spawn(move || {
-        let push = |endpoints| {
-            let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
-            answers.push(Answer { at: Instant::now(), client, endpoints });
-        };
-        for line in BufReader::new(stream).lines().map_while(Result::ok) {
+        for line in usable_lines {
             if let Ok(Usable { endpoints }) = serde_json::from_str(&line) {
-                push(Some(endpoints));
+                Known::change(&of_usable, |known| known.usable = Some(endpoints));
             }
         }
-        push(None);
+        Known::change(&of_usable, |known| known.usable = None);
+    });
+    thread::spawn(move || {
+        for line in member_lines {
+            if let Ok(MemberChange { new }) = serde_json::from_str(&line)
+                && new.is_self
+            {
+                Known::change(&of_members, |known| known.cut_off = new.is_cut_off().then_some(new.id));
+            }
+        }
     });
     Ok(())
 }
