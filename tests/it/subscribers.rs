@@ -160,6 +160,61 @@ fn template_that_fails_after_a_success_is_a_finding_until_it_works_again() {
 }
 
 #[test]
+fn failed_write_of_render_is_a_finding_and_is_retried_except_with_once() {
+    for exec in ["", "true"] {
+        let node = manager();
+        node.ctl(&["endpoint", "add", "web", "--port", "8001"]).ok();
+        let (folder, away) = (node.dir().join("proxy"), node.dir().join("away"));
+        let out = folder.join("out");
+        let args = ["render", "--template", "nginx", "--confirm", "--exec", exec, "--output", out.to_str().unwrap()];
+        let once = args.map(|word| if word == "--confirm" { "--once" } else { word });
+        node.ctl(&once).fails(1, &["cannot write", "proxy/out"]);
+
+        // The first write fails.
+        let _running = Running::start(&mut node.ctl_command(&args));
+        wait_for_output(&node, &["status"], "cannot write its file");
+        fs::create_dir(&folder).unwrap();
+        wait_for_file(&node, "proxy/out", ":8001");
+        wait_for_output(&node, &["status"], "Findings: none");
+
+        // A later write fails, and no further change follows.
+        fs::rename(&folder, &away).unwrap();
+        assert!(!is_confirmed(&node, "500ms"));
+        wait_for_output(&node, &["status"], "cannot write its file");
+        fs::rename(&away, &folder).unwrap();
+        wait_for_output(&node, &["status"], "Findings: none");
+        assert!(!fs::read_to_string(&out).unwrap().contains(":8001"));
+        assert!(is_confirmed(&node, "50s"));
+    }
+}
+
+#[test]
+fn former_text_returns_after_a_failed_command_although_the_first_attempt_to_write_it_fails() {
+    let node = manager();
+    let folder = node.dir().join("proxy");
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("out"), "accepted").unwrap();
+    let exec = "test -e moved || { mv proxy away; touch moved; }; false";
+    let mut render = node.ctl_command(&["render", "--template", "hosts", "--exec", exec, "--output", "proxy/out"]);
+    let _running = Running::start(render.current_dir(node.dir()));
+
+    wait_for_output(&node, &["status"], "cannot write its file");
+    fs::rename(node.dir().join("away"), &folder).unwrap();
+    wait_for_file(&node, "proxy/out", "accepted");
+}
+
+#[test]
+fn render_exits_when_the_reader_of_its_pipe_has_exited() {
+    let node = manager();
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut render = node.ctl_command(&["render", "--template", "hosts", "--output", "/dev/stdout"]);
+    let mut running = Running(render.stdout(writer).stderr(Stdio::null()).spawn().unwrap());
+    let status = wait_for("render to exit", || running.0.try_wait().unwrap().ok_or_else(|| "it runs".to_owned()));
+    assert_eq!(status.code(), Some(1));
+}
+
+#[test]
 fn disable_waits_until_the_command_of_render_with_confirm_has_succeeded() {
     let node = manager();
     node.ctl(&["endpoint", "add", "web", "--port", "8123"]).ok();

@@ -366,6 +366,19 @@ fn systemd_unit_uses_the_default_paths() {
 }
 
 #[test]
+fn units_that_restart_have_no_start_limit() {
+    // By default, systemd gives a unit up after five starts within 10 s.
+    for folder in ["deploy/systemd", "services/deploy"] {
+        let files = fs::read_dir(format!("{}/{folder}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        for name in names.filter(|name| name.ends_with(".service")) {
+            let unit = read(&format!("{folder}/{name}"));
+            assert!(!unit.contains("\nRestart=") || unit.contains("\nStartLimitIntervalSec=0\n"), "{name}");
+        }
+    }
+}
+
+#[test]
 fn documents_list_every_metric_and_configuration_key() {
     let (monitoring, configuration) = (read("docs/monitoring.md"), read("docs/configuration.md"));
     for metric in gossipd::agent::metrics::ALL {

@@ -196,19 +196,17 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
     let mut job = Job::new(output, exec, may_lose_reloads);
     let written = cluster.writable(context, &job, None, &service);
     match written {
+        Some(_) if once => job.apply_once(&text, &client).await?,
         Some(_) => job.apply(&text, &client).await?,
         None => warn(&format!(
             "{}; the file stays as it is until a sync. If the other nodes are gone, delete the file and run this again",
             Standing::NotSynced
         )),
     }
-    let shown = Shown { context: written, text, next_addition: Instant::now(), interval: exec_interval };
     if once {
-        return match job.retry() {
-            Some(_) => Err(Failure::new(Exit::Failed, "the command has failed")),
-            None => Ok(Outcome::default()),
-        };
+        return Ok(Outcome::default());
     }
+    let shown = Shown { context: written, text, next_addition: Instant::now(), interval: exec_interval };
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("cannot wait for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
@@ -237,7 +235,7 @@ struct Shown {
     interval: Duration,
 }
 
-/// Renders after each change, for ever. The daemon lists a failed template or command as a finding.
+/// Renders after each change, for ever. The daemon lists a failed template, write or command as a finding.
 async fn follow(
     client: &Client,
     mut cluster: Cluster,
