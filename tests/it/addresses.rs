@@ -1,9 +1,10 @@
 //! Listen and advertise addresses on hosts with several interfaces and Docker's bridges.
 
-use gossipd::api::{FindingCode, StatusReport};
+use gossipd::api::{Finding, FindingCode, StatusReport};
+use gossipd_core::reserved::AGENT_LINKS;
 
 use crate::fleet::{Namespace, PORT};
-use crate::harness::{Node, Output, free_port, unique_ip, wait_all_ready, wait_for, wait_for_output};
+use crate::harness::{GOSSIPCTL, Node, Output, free_port, unique_ip, wait_all_ready, wait_for, wait_for_output};
 use crate::sandbox;
 
 /// Bridges that Docker adds to a host: the default bridge, the swarm's gateway bridge, and one of a user-defined
@@ -342,4 +343,35 @@ fn members_that_start_before_their_interfaces_have_addresses_wait_for_them() {
     });
     wait_all_ready(&[&manager.node, &worker.node]);
     assert!(!has_no_address(&manager.node) && !has_no_address(&worker.node));
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn server_on_loopback_is_reported_beside_the_agent_but_not_if_the_operator_routes_to_loopback() {
+    let Some([mut machine, _peer]) = two_machines() else { return };
+    // The daemon's own metrics are the server.
+    machine.node.terminate();
+    machine.node.set_config("[metrics]\nlisten = \"127.0.0.1:8000\"\n");
+    machine.node.start();
+    machine.node.ctl(&["init", "--advertise-addr", "eth1"]).ok();
+    let route_to_loopback = |link: &str, value: u8| {
+        machine.namespace.sh(&format!("echo {value} >/proc/sys/net/ipv4/conf/{link}/route_localnet"));
+    };
+    let add = format!("{GOSSIPCTL} --socket {} endpoint add cache --port 8000", machine.node.socket().display());
+    let warns = || {
+        let added = machine.namespace.try_run(&add);
+        assert_eq!(added.code, 0, "{added:?}");
+        added.stderr.contains("accepts connections at 127.0.0.1:8000")
+    };
+
+    for link in AGENT_LINKS {
+        machine.namespace.run(&format!("ip link add {link} type bridge"));
+        route_to_loopback(link, 1);
+    }
+    assert!(warns());
+    for link in ["eth1", "all"] {
+        route_to_loopback(link, 1);
+        assert!(!warns(), "{link}");
+        route_to_loopback(link, 0);
+    }
 }

@@ -350,6 +350,10 @@ fn add_and_doctor_warn_of_a_server_on_loopback_until_it_listens_on_the_registere
     assert!(added.code == 0 && added.stderr.contains(&warning), "{added:?}");
     wait_for_output(&node, &["doctor"], &format!("warning loopback-only the service cache {warning}"));
 
+    let exempt = ["endpoint", "add", "local", "--port", &number, "--label", "gossipd.monitor=false"];
+    assert_eq!(node.ctl(&exempt).stderr, "");
+    assert!(!node.ctl(&["doctor"]).stdout.contains("the service local"));
+
     let _also = TcpListener::bind((node.ip, port)).unwrap();
     assert_eq!(node.ctl(&add).stderr, "");
     assert!(!node.ctl(&["doctor"]).stdout.contains("loopback-only"));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use gossipd::record::NodeId;
 use gossipd::record::network::Cidr;
+use gossipd_core::reserved;
 
 use super::addresses::Addresses;
 use crate::model::net::{PublishedPort, Subnet};
@@ -13,13 +14,13 @@ use crate::model::net::{PublishedPort, Subnet};
 /// The name of the nftables tables for containers.
 pub(crate) const TABLE: &str = "gossipd_services";
 /// The bridge for the tasks of this node.
-pub(crate) const BRIDGE: &str = "gossipd0";
+pub(crate) const BRIDGE: &str = reserved::BRIDGE_LINK;
 /// The tunnel device.
-pub(crate) const TUNNEL: &str = "gossipdtun0";
+pub(crate) const TUNNEL: &str = reserved::TUNNEL_LINK;
 /// The device for packets between containers, if an overlay network wants encryption and the tunnel has none: WireGuard inside the tunnel.
-pub(crate) const SECURE: &str = "gossipdwg0";
+pub(crate) const SECURE: &str = reserved::SECURE_LINK;
 /// The device for packets with the address of a client, if the tunnel is encrypted: it refuses them.
-pub(crate) const CLIENTS: &str = "gossipdvx0";
+pub(crate) const CLIENTS: &str = reserved::CLIENTS_LINK;
 /// The devices of this agent, as a list of nftables.
 pub(super) const OWN_LINKS: &str = "{ \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
 /// The devices through which packets go to containers of other nodes.

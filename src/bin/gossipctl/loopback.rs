@@ -7,6 +7,7 @@ use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use gossipd_core::reserved::{AGENT_LINKS, MONITOR_LABEL};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -30,10 +31,14 @@ pub(crate) enum Listens {
     OnLoopbackOnly(Finding),
 }
 
-/// Looks at the TCP ports of an endpoint of this node. It skips addresses of other machines.
+/// Looks at the TCP ports of an endpoint of this node. It skips addresses of other machines, and endpoints that a label exempts.
 pub(crate) async fn probe(endpoint: &Endpoint) -> Listens {
     let mut found = Listens::AsRegistered;
     let Some(service) = &endpoint.service else { return found };
+    if endpoint.labels.get(MONITOR_LABEL).is_some_and(|value| value == "false") {
+        return found;
+    }
+
     let listeners = Listeners::read();
     let own = endpoint.cidrs().map(|cidr| cidr.addr).filter(|ip| UdpSocket::bind((*ip, 0)).is_ok());
     for ip in own.collect::<Vec<_>>() {
@@ -91,9 +96,12 @@ fn kernel_form(octets: &[u8], port: u16) -> String {
 }
 
 /// Whether a rule may pass connections of other machines to loopback. A connection from this machine would not meet that rule.
+///
+/// The devices of the services agent do not count: it sets the option for its published ports, and leads nothing to loopback.
 fn routes_to_loopback() -> bool {
     let interfaces = fs::read_dir("/proc/sys/net/ipv4/conf").into_iter().flatten().flatten();
-    interfaces.filter_map(|it| fs::read_to_string(it.path().join("route_localnet")).ok()).any(|on| on.trim() == "1")
+    let others = interfaces.filter(|it| !AGENT_LINKS.iter().any(|link| it.file_name() == *link));
+    others.filter_map(|it| fs::read_to_string(it.path().join("route_localnet")).ok()).any(|on| on.trim() == "1")
 }
 
 async fn refuses(addr: SocketAddr) -> bool {

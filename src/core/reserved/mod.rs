@@ -9,16 +9,19 @@
 //! | `values` | the values of the daemon's registers |
 //! | `calls` | the requests on the socket of a services agent, and their answers |
 //! | `reports` | the kinds of problems that the services agent reports |
+//! | `links` | the network devices of the services agent |
 //! | `features` | which members know a feature |
 
 mod calls;
 mod features;
+mod links;
 mod names;
 mod reports;
 mod values;
 
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
 pub use self::features::{Feature, Programs};
+pub use self::links::{AGENT_LINKS, BRIDGE_LINK, CLIENTS_LINK, SECURE_LINK, TUNNEL_LINK};
 pub use self::names::*;
 pub use self::reports::ReportKind;
 pub use self::values::{Autolock, CertExpiry, LostManager, LostManagers, Register, WrappedKey, prints_what_it_parses};
