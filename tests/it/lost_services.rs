@@ -270,14 +270,31 @@ fn thousands_of_short_lived_services_keep_the_status_short_and_the_file_small() 
 }
 
 #[test]
-fn damaged_file_of_outages_stops_no_start() {
-    let mut node = Node::started("a");
-    node.init();
+fn damaged_files_that_a_start_does_not_need_advise_no_restore_and_are_replaced() {
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b"]);
+    let node = &mut nodes[0];
     node.terminate();
-    fs::write(node.state_dir().join("outages.json"), "{\"format\": 1, \"gone\": 7").unwrap();
+    let files = [
+        ("outages.json", "has forgotten which services were down or gone", "no action is needed"),
+        ("contacts.json", "using the addresses of other members", "no action is needed"),
+        ("metadata.json", "metadata is lost", "'gossipctl metadata KEY=VALUE' replaces"),
+    ];
+    for (file, ..) in files {
+        fs::write(node.state_dir().join(file), "{\"format\": 1, \"gone\": 7").unwrap();
+    }
     node.start();
-    wait_for_services(&node, "");
-    node.wait_for_log(&["has forgotten which services were down or gone"]);
+    wait_for_services(node, "");
+
+    add(node, "queue", &[]);
+    node.ctl(&["endpoint", "rm", "queue"]).ok();
+    node.ctl(&["metadata", "rack=7"]).ok();
+    for (file, effect, remedy) in files {
+        node.wait_for_log(&[file, effect, remedy]);
+        wait_for(file, || {
+            let text = fs::read_to_string(node.state_dir().join(file)).unwrap();
+            serde_json::from_str::<Value>(&text).map_err(|_| text)
+        });
+    }
 }
 
 #[test]

@@ -84,6 +84,14 @@ pub enum StateError {
 }
 
 impl StateError {
+    /// The same error with another remedy, for a damaged file that the daemon can start without.
+    pub(super) fn with_remedy(self, remedy: &'static str) -> Self {
+        match self {
+            Self::Damaged { path, reason, remedy: _ } => Self::Damaged { path, reason, remedy },
+            other => other,
+        }
+    }
+
     /// Whether the disk has no room. Then everything can still be read.
     pub(crate) fn is_disk_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};

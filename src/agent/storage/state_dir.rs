@@ -68,7 +68,7 @@ const FORMAT: u32 = 1;
 /// Memory reserved for the content of a file. A file with private keys is smaller, so its buffer does not move and leaves no
 /// copy behind.
 pub(crate) const FILE_BYTES: usize = 64 * 1024;
-/// The remedy for a damaged file.
+/// The remedy for a damaged file that a start needs.
 const FILE_REMEDY: &str = "restore it from a backup, or remove it and join again";
 
 /// Fields that a later version has stored. They are written again as they are.
@@ -706,6 +706,7 @@ impl StateDir {
         match read::<MetadataFile>(&self.path.join(METADATA_FILE)) {
             Ok(file) => file.map(|file| file.metadata).unwrap_or_default(),
             Err(error) => {
+                let error = error.with_remedy("'gossipctl metadata KEY=VALUE' replaces the file");
                 tracing::error!(%error, "this node's metadata is lost: set it again");
                 BTreeMap::new()
             }
@@ -728,6 +729,7 @@ impl StateDir {
             Ok(Some(file)) if file.node == self.node.id => file.outages,
             Ok(_) => Outages::default(),
             Err(error) => {
+                let error = error.with_remedy("no action is needed, as the next outage replaces the file");
                 tracing::warn!(%error, "this node has forgotten which services were down or gone before its start");
                 Outages::default()
             }
@@ -794,7 +796,7 @@ impl StateDir {
                 let members: Vec<_> = members.into_iter().filter_map(StoredMember::known).collect();
                 return (contacts, Some(members).filter(|members| is_only_member || !members.is_empty()));
             }
-            Err(error) => error,
+            Err(error) => error.with_remedy("no action is needed once this node reaches a member"),
         };
         let contacts = read_bytes(&path).ok().flatten().map(|bytes| addresses_in(&bytes)).unwrap_or_default();
         tracing::warn!(%error, found = contacts.len(), "using the addresses of other members that were found in the file");
