@@ -122,6 +122,7 @@ fn node_returns_from_a_floating_address_to_its_own_but_not_after_a_restart() {
     worker.add_address("eth1", "10.130.0.2/16");
     wait_until_served_at("10.130.0.2");
     assert_eq!(worker.addresses(), both("10.130.0.2:7946"));
+    wait_for_output(&worker.node, &["status"], "Findings: none");
 
     // The same at a boot, if the lease comes after the floating address.
     worker.node.terminate();
@@ -139,6 +140,50 @@ fn node_returns_from_a_floating_address_to_its_own_but_not_after_a_restart() {
     // Nothing tells of a check that has changed nothing. The daemon checks every 2 s.
     std::thread::sleep(std::time::Duration::from_secs(5));
     assert_eq!(worker.addresses(), both("10.130.0.100:7946"));
+    assert!(finding(&worker.node, FindingCode::FormerAddress).is_some());
+}
+
+fn finding(node: &Node, code: FindingCode) -> Option<Finding> {
+    let report: StatusReport = serde_json::from_str(&node.get("/v1/status").body).unwrap();
+    report.findings.into_iter().find(|finding| finding.code == code)
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn former_address_is_a_warning_while_the_interface_has_it_and_each_remedy_clears_it() {
+    let Some(mut machines) = two_machines() else { return };
+    machines[0].node.ctl(&["init", "--advertise-addr", "eth1", "--data-path-addr", "eth1"]).ok();
+    let token = machines[0].node.token("worker");
+    // The worker's daemon chooses its address.
+    machines[1].node.ctl(&["join", "--token", &token, "10.130.0.1"]).ok();
+
+    // The manager returns to its former address, and the worker stays at the new one.
+    for (place, remedy, chosen) in [(0, 0, "10.130.0.1"), (1, 1, "10.130.0.102")] {
+        let machine = &mut machines[place];
+        let former = format!("10.130.0.{}/16", place + 1);
+        let name = format!("web{place}");
+        machine.node.ctl(&["endpoint", "add", &name, "--port", "80", "--wait"]).ok();
+        machine.namespace.sh(&format!("ip addr flush dev eth1; ip addr add 10.130.0.10{}/16 dev eth1", place + 1));
+        let list = ["endpoint", "ls", "--usable", "--service", &name];
+        wait_for_output(&machine.node, &list, &format!(" 10.130.0.10{}/32 ", place + 1));
+        machine.node.terminate_and_restart();
+        assert_eq!(finding(&machine.node, FindingCode::FormerAddress), None);
+
+        machine.add_address("eth1", &former);
+        let found = finding(&machine.node, FindingCode::FormerAddress).unwrap();
+        wait_for("a node that is not degraded", || {
+            let health = machine.node.get("/v1/health?strict=true");
+            if health.status == 200 { Ok(()) } else { Err(health.body) }
+        });
+
+        let advice = found.remedy.split(" '").nth(remedy + 1).unwrap().split('\'').next().unwrap();
+        machine.node.ctl(&Vec::from_iter(advice.split(' ').skip(1))).ok();
+        assert_eq!(finding(&machine.node, FindingCode::FormerAddress), None, "{advice}");
+        machine.node.terminate_and_restart();
+        assert_eq!(machine.addresses(), both(&format!("{chosen}:7946")));
+        wait_for_output(&machine.node, &["status"], "Findings: none");
+        wait_for_output(&machines[1 - place].node, &list, &format!(" {chosen}/32 "));
+    }
 }
 
 #[test]
@@ -311,8 +356,7 @@ fn link_that_is_down_is_reported() {
 
 /// Whether the node reports that no interface has its address.
 fn has_no_address(node: &Node) -> bool {
-    let report: StatusReport = serde_json::from_str(&node.get("/v1/status").body).unwrap();
-    report.findings.iter().any(|finding| finding.code == FindingCode::AddressMissing)
+    finding(node, FindingCode::AddressMissing).is_some()
 }
 
 #[test]

@@ -14,6 +14,7 @@ use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
 use super::address_conflicts::AddressConflicts;
 use super::autolock::Autolock;
 use super::autoscaling::{self, Autoscaling};
+use super::former_address::FormerAddress;
 use super::members::Troubled;
 use super::neighbours::Neighbours;
 use super::refusals::{Refusals, name};
@@ -67,6 +68,7 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) address_problems: Vec<String>,
     /// Addresses of the configuration that have no effect, with the remedy.
     pub(super) ignored_addresses: Vec<(String, String)>,
+    pub(super) former_address: Option<FormerAddress>,
     /// Why the state directory cannot be written; `None` if it can.
     pub(super) write_error: Option<String>,
     /// The database file, if it was missing or empty when the daemon started as a member.
@@ -285,6 +287,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         advertise,
         address_problems: membership.address_problems(),
         ignored_addresses: ignored_addresses(&stored.options.known(), &daemon.settings),
+        former_address: FormerAddress::of(daemon, membership),
         write_error: daemon.state.write_error().await,
         lost_database: daemon.state.read().lost_database(),
         config_error: daemon.config_error(),

@@ -11,6 +11,7 @@ mod autolock;
 mod autoscaling;
 mod broken_links;
 mod facts;
+mod former_address;
 mod members;
 mod missing_tables;
 mod neighbours;
@@ -85,6 +86,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::VolumeTrouble
         | Code::NetworkTrouble
         | Code::AddressConflict
+        | Code::FormerAddress
         | Code::MembersStorage
         | Code::MembersFlapping
         | Code::MembersSuspect

@@ -13,6 +13,7 @@ use super::versions::Versions;
 use super::*;
 use crate::agent::daemon::ServiceError;
 use crate::agent::daemon::unattended::SeedState;
+use crate::agent::net::addresses::InterfaceAddr;
 use crate::agent::programs::reports::Reported;
 use crate::agent::protocol_task::messages::IdentityConflict;
 use crate::agent::security::restored::Restore;
@@ -28,6 +29,7 @@ fn well() -> MemberFacts {
         advertise: ([10, 0, 0, 5], 7946).into(),
         address_problems: Vec::new(),
         ignored_addresses: Vec::new(),
+        former_address: None,
         write_error: None,
         lost_database: None,
         config_error: None,
@@ -100,6 +102,16 @@ fn only_manager(change: impl FnOnce(&mut Autoscaling)) -> Facts {
         (known.role, known.managers_up) = (Role::Manager, Vec::new());
         change(&mut known.autoscaling);
     })
+}
+
+fn moved() -> former_address::FormerAddress {
+    former_address::FormerAddress {
+        in_use: InterfaceAddr { name: "eth1".to_owned(), ip: [10, 0, 0, 5].into() },
+        former: [10, 0, 0, 4].into(),
+        to_return: "--advertise-addr 10.0.0.4".to_owned(),
+        to_stay: "--advertise-addr 10.0.0.5".to_owned(),
+        own: well().advertise,
+    }
 }
 
 fn reported(kind: Option<ReportKind>) -> Facts {
@@ -188,6 +200,7 @@ fn cases() -> Vec<(FindingCode, Facts)> {
             facts(|known| known.missing_tables = vec!["the endpoint tables of w2 cannot be fetched".to_owned()]),
         ),
         (Code::AddressConflict, facts(|known| known.address_conflicts.count = 1)),
+        (Code::FormerAddress, facts(|known| known.former_address = Some(moved()))),
         (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
         (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
         (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),

@@ -154,6 +154,7 @@ impl MemberFacts {
                 super::missing_tables::report(&self.missing_tables)
             }
             Code::AddressConflict => self.address_conflicts.report(),
+            Code::FormerAddress => Some(self.former_address.as_ref()?.report()),
             Code::NeighbourTable => self.neighbours?.report(),
             Code::VersionSkew => self.check_versions(),
             _ => programs::report(&self.program_reports, code).or_else(|| self.check_keys(code)),

@@ -60,7 +60,19 @@ impl AddressConfig {
         })
     }
 
-    /// The same for a stored membership. If no address is named, it keeps the one that the daemon chose at the join.
+    /// Without a configuration file.
+    #[cfg(test)]
+    pub(in crate::agent) fn of_options(options: &NodeOptions) -> Self {
+        let spec = |text: &Option<String>| text.as_ref().map(|text| text.parse().unwrap());
+        Self {
+            listen: spec(&options.listen_addr),
+            advertise: spec(&options.advertise_addr),
+            data_path: spec(&options.data_path_addr),
+            port: 7946,
+        }
+    }
+
+    /// [`Self::new`] for a stored membership. If no address is named, it keeps the one that the daemon chose at the join.
     ///
     /// # Errors
     /// [`AddrError`] if an option is not an address.
@@ -139,6 +151,17 @@ impl AddressConfig {
     /// Whether an address depends on an interface, so that changes must be followed.
     pub(in crate::agent) fn may_change(&self) -> bool {
         [&self.listen, &self.advertise, &self.data_path].into_iter().flatten().any(AddrSpec::may_change)
+    }
+
+    /// The options of `join` whose address follows an interface, each with its value and its address in `now`.
+    pub(in crate::agent) fn following(&self, now: &Addresses) -> Vec<(&'static str, &AddrSpec, IpAddr)> {
+        let all = [
+            ("--listen-addr", &self.listen, now.listen.ip()),
+            ("--advertise-addr", &self.advertise, now.advertise.ip()),
+            ("--data-path-addr", &self.data_path, now.data_path),
+        ];
+        let named = all.into_iter().filter_map(|(option, spec, ip)| Some((option, spec.as_ref()?, ip)));
+        named.filter(|(_, spec, _)| spec.may_change()).collect()
     }
 
     /// The addresses to use in place of `now`; `None` if nothing has changed. Of several addresses of an interface, a `lost` one comes

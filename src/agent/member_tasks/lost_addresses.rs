@@ -3,8 +3,8 @@
 //! While the lease of an interface lapses, a floating address may be the only one that is left. The node moves there, as it cannot tell
 //! that from a renumbering. So it remembers the address that it has left: one for each interface and family.
 //!
-//! After a renumbering, the former address may become the floating address. So the way back is open only for [`RETURN_TIME`], and nothing is
-//! stored.
+//! After a renumbering, the former address may become the floating address. So the way back is open only for [`RETURN_TIME`], and not after
+//! a restart. Then the finding `former-address` leaves the choice to the operator.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -31,10 +31,6 @@ pub(super) struct LostAddresses {
     whole: Vec<InterfaceAddr>,
 }
 
-fn is_same_place(a: &InterfaceAddr, b: &InterfaceAddr) -> bool {
-    a.name == b.name && a.ip.is_ipv4() == b.ip.is_ipv4()
-}
-
 impl LostAddresses {
     /// `stored` has the addresses that the node used before this start, and `system` those of the machine.
     ///
@@ -45,7 +41,8 @@ impl LostAddresses {
         system: &[InterfaceAddr],
         now: Instant,
     ) -> Self {
-        let was_in_use = |address| stored.iter().find(|other| is_same_place(address, other)) == Some(address);
+        let was_in_use =
+            |address| stored.iter().find(|other| InterfaceAddr::is_same_place(address, other)) == Some(address);
         let is_missing = |address: &InterfaceAddr| !in_use.contains(&address.ip) && !system.contains(address);
         let left = stored.iter().filter(|address| was_in_use(*address) && is_missing(address));
         let lost = left.map(|address| Lost { address: address.clone(), left_at: now, borrowed_at: None });
@@ -70,14 +67,14 @@ impl LostAddresses {
     pub(super) fn moved(&mut self, before: &[IpAddr], in_use: &[IpAddr], system: &[InterfaceAddr], now: Instant) {
         let whole = std::mem::replace(&mut self.whole, system.to_vec());
         for left in whole.iter().filter(|had| before.contains(&had.ip) && !in_use.contains(&had.ip)) {
-            let earlier = self.lost.extract_if(.., |lost| is_same_place(&lost.address, left)).last();
+            let earlier = self.lost.extract_if(.., |lost| lost.address.is_same_place(left)).last();
             let is_recent = |at| now.duration_since(at) < SETTLED;
             match earlier {
                 Some(lost) if in_use.contains(&lost.address.ip) => {}
                 // The address that the node leaves was only borrowed.
                 Some(lost) if lost.borrowed_at.is_some_and(is_recent) => self.lost.push(lost),
                 _ => {
-                    let was_beside = whole.iter().any(|had| is_same_place(had, left) && in_use.contains(&had.ip));
+                    let was_beside = whole.iter().any(|had| had.is_same_place(left) && in_use.contains(&had.ip));
                     self.lost.push(Lost {
                         address: left.clone(),
                         left_at: now,

@@ -194,6 +194,11 @@ impl AddrSpec {
         found.map_or_else(|| self.clone(), |address| Self { host: Host::Chosen(address.clone()), port: self.port })
     }
 
+    /// This IP address in place of its interface, with the same port.
+    pub(crate) const fn fixed_at(&self, ip: IpAddr) -> Self {
+        Self { host: Host::Ip(ip), port: self.port }
+    }
+
     /// Whether it is `0.0.0.0` or `::`: all addresses of this machine.
     pub fn is_unspecified(&self) -> bool {
         matches!(self.host, Host::Ip(ip) if ip.is_unspecified())
@@ -273,6 +278,13 @@ pub struct InterfaceAddr {
     pub name: String,
     /// The address.
     pub ip: IpAddr,
+}
+
+impl InterfaceAddr {
+    /// Whether both are on one interface and of one family, so that one can replace the other.
+    pub(crate) fn is_same_place(&self, other: &Self) -> bool {
+        self.name == other.name && self.ip.is_ipv4() == other.ip.is_ipv4()
+    }
 }
 
 impl fmt::Display for InterfaceAddr {

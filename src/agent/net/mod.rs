@@ -3,6 +3,7 @@
 //! This module does not know what the messages mean, but for the question in `refused`.
 
 pub(super) mod addresses;
+pub(super) mod former_addresses;
 pub(super) mod kept;
 mod presence;
 pub(super) mod refused;

@@ -96,8 +96,10 @@ impl Trust {
             let rotated = "if the key was rotated while this manager was down or locked, use the earlier key";
             TrustError::Refused(format!("this key does not unlock this manager; {rotated}"))
         })?;
-        let StoredCluster { options, chosen_addr, trusted, data_path, interfaces, unknown, .. } = inner.stored.clone();
-        let stored = StoredCluster { options, chosen_addr, trusted, data_path, interfaces, unknown, ..opened };
+        let StoredCluster { options, chosen_addr, trusted, data_path, interfaces, former_addresses, unknown, .. } =
+            inner.stored.clone();
+        let stored =
+            StoredCluster { options, chosen_addr, trusted, data_path, interfaces, former_addresses, unknown, ..opened };
         inner.unlock_key = Some(key);
         self.put_in_force(inner, stored, now).await
     }

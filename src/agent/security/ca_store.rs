@@ -90,6 +90,7 @@ impl Trust {
             data_path: old.data_path,
             unknown: old.unknown,
             interfaces: old.interfaces,
+            former_addresses: old.former_addresses,
             ..new
         };
         self.put_in_force(inner, stored, now).await

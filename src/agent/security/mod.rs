@@ -39,6 +39,7 @@ use self::restored::forget_restore;
 use self::unlock_key::UnlockKey;
 use super::mutex::lock;
 use super::net::addresses::InterfaceAddr;
+use super::net::former_addresses::after_move;
 use super::net::refused::{Cause, Own, Refused};
 use super::net::tls::{self, Configs, peer_of};
 use super::storage::files::StateError;
@@ -287,6 +288,7 @@ fn first_manager(
         certificate_expires_at_ms: expires_at_ms,
         data_path: None,
         interfaces: Vec::new(),
+        former_addresses: Vec::new(),
         manager: Some(StoredManager {
             cas: vec![StoredCa { certificate: ca_certificate, key: ca_key }],
             tokens: tokens.records().to_vec(),
@@ -328,6 +330,7 @@ pub(super) fn admitted(
         certificate_expires_at_ms: *expires_at_ms,
         data_path: None,
         interfaces: Vec::new(),
+        former_addresses: Vec::new(),
         manager: manager.clone().map(stored_manager),
         sealed: Vec::new(),
         unknown: Unknown::new(),
@@ -515,19 +518,19 @@ impl Trust {
         self.save(inner).await
     }
 
-    /// Stores addresses of interfaces. Those of other interfaces stay stored.
+    /// Stores addresses of interfaces, and those that they replace. Those of other interfaces stay stored.
     ///
     /// # Errors
     /// [`TrustError`]; the old addresses stay stored.
     pub(super) async fn note_interfaces(&self, mut interfaces: Vec<InterfaceAddr>) -> Result<(), TrustError> {
         let mut inner = self.edit().await;
-        let is_replaced = |old: &InterfaceAddr| {
-            interfaces.iter().any(|new| new.name == old.name && new.ip.is_ipv4() == old.ip.is_ipv4())
-        };
+        let former = after_move(&inner.stored.former_addresses, &inner.stored.interfaces, &interfaces);
+        let is_replaced = |old: &InterfaceAddr| interfaces.iter().any(|new| new.is_same_place(old));
         let kept: Vec<_> = inner.stored.interfaces.iter().filter(|old| !is_replaced(old)).cloned().collect();
         interfaces.extend(kept);
         if interfaces != inner.stored.interfaces {
             inner.stored.interfaces = interfaces;
+            inner.stored.former_addresses = former;
             self.save(inner).await?;
         }
         Ok(())

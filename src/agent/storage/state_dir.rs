@@ -365,6 +365,9 @@ pub(crate) struct StoredCluster {
     /// appends one that the node has left.
     #[serde(default)]
     pub interfaces: Vec<InterfaceAddr>,
+    /// The addresses that they had before: see [`former_addresses`](crate::agent::net::former_addresses).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_addresses: Vec<InterfaceAddr>,
     /// Only on managers.
     pub manager: Option<StoredManager>,
     /// On a locked manager: its membership as a manager, encrypted with the unlock key. Otherwise empty.

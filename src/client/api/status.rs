@@ -310,6 +310,8 @@ finding_codes! {
     MembersSuspect = "members-suspect" by "status",
     /// A registered service of this node accepts connections on loopback only.
     LoopbackOnly = "loopback-only" by "doctor",
+    /// This node has moved to another address, and its interface has the former address, too.
+    FormerAddress = "former-address" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until
