@@ -564,6 +564,7 @@ impl Run {
 
     fn stop_nodes(&mut self, fault: &Fault) {
         for host in ids(&fault.hosts) {
+            self.request_meter.note_stop(&self.world, host, &fault.what);
             if !self.world.is_running(host) && self.overlaps.of(host, Part::Process).count() > 1 {
                 self.keep_away(host);
             }

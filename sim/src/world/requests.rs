@@ -4,7 +4,8 @@
 //! would give: the usable endpoints or else the last resort, and of these the nearest. The request succeeds if that endpoint exists, its
 //! process runs, and no cut separates client and endpoint. Latency, load and packet loss play no role.
 //!
-//! A task has ended when its program deletes its endpoint, whether or not the daemon takes that write.
+//! A task has ended when its program deletes its endpoint, whether or not the daemon takes that write. Tasks run on while their daemon is
+//! away after an announcement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use super::World;
 use super::host::HostId;
 use crate::results::outcome::Requests;
 use crate::results::requests::{MEASURE_US, REQUESTS_FROM_US, are_used, successful_ppm};
-use crate::scenario::plan::Plan;
+use crate::scenario::plan::{Plan, What};
 use crate::scenario::write_workload::{NETWORK, network_id};
 
 /// Clients whose requests are measured. Of more nodes, it is a part.
@@ -37,6 +38,8 @@ pub(crate) struct RequestMeter {
     truth: Truth,
     /// The tasks that have ended. A table may still have their endpoints.
     ended: BTreeSet<(HostId, NetworkId, EndpointId)>,
+    /// The process of each host that has announced its restart.
+    restarting: BTreeMap<HostId, u64>,
     /// An endpoint exists, or existed. Before that, there is nothing to request.
     has_begun: bool,
     /// The revision of each client's node, and the share of successful requests.
@@ -54,6 +57,20 @@ impl RequestMeter {
                 self.ended.insert((host, *network, *id));
             }
         }
+    }
+
+    /// A fault ends the process on `host`, or keeps it away. Its tasks run on only if the fault is an announced restart.
+    pub(crate) fn note_stop(&mut self, world: &World, host: HostId, what: &What) {
+        if matches!(what, What::Kill { announce_s: Some(_), .. }) {
+            self.restarting.insert(host, world.host(host).process());
+        } else {
+            self.restarting.remove(&host);
+        }
+    }
+
+    /// Whether the daemon on `host` has exited after an announcement, and is not back yet.
+    fn is_restarting(&self, world: &World, host: HostId) -> bool {
+        !world.is_running(host) && self.restarting.get(&host) == Some(&world.host(host).process())
     }
 
     /// Runs the world to each measurement that is due before `until_us`, and records the results.
@@ -88,8 +105,10 @@ impl RequestMeter {
             own.map(move |(name, _)| (name, host)).collect::<Vec<_>>()
         };
         let runs = |(name, host): &(EndpointName, HostId)| !self.ended.contains(&(*host, name.network, name.id));
-        let truth =
-            Truth { endpoints: endpoints.flat_map(own).filter(runs).collect(), cuts: world.net.cuts().collect() };
+        let known = self.truth.endpoints.iter().map(|(name, host)| (*name, *host));
+        let surviving = known.filter(|(_, host)| self.is_restarting(world, *host));
+        let endpoints = endpoints.flat_map(own).chain(surviving).filter(runs).collect();
+        let truth = Truth { endpoints, cuts: world.net.cuts().collect() };
         if truth != self.truth {
             (self.truth, self.known) = (truth, BTreeMap::new());
         }

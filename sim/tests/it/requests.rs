@@ -1,6 +1,7 @@
 //! What the clients of a user's file see.
 
 use gossip_sim::results::outcome::{Outcome, Verdict};
+use gossip_sim::results::requests::Summary;
 use gossip_sim::scenario::Scenario;
 use gossip_sim::{Plan, report, run_plan};
 use gossipd::record::Status;
@@ -60,4 +61,26 @@ fn requests_to_a_task_that_ends_behind_a_full_disk_fail_and_the_report_names_the
     assert!((2_000_000..2_500_000).contains(&outcome.figures["requests_disturbed_us"]), "{text}");
     let rows = text.lines().filter(|row| row.starts_with("  scale a-3"));
     assert_eq!(Vec::from_iter(rows.map(|row| row.ends_with("refused"))), [true, false], "{text}");
+}
+
+#[test]
+fn rolling_restart_with_announcements_fails_no_request() {
+    let outcome = run_plan(&plan(
+        "region = [{ name = 'a', nodes = 3 }]\n\
+         event = [{ kind = 'kill', announce_s = 10, hosts = 'all', at_ms = 5_000, for_ms = 2_000, each_ms = 3_000 }]",
+    ));
+    assert_eq!(outcome.figures["requests_lowest_ppm"], 1_000_000, "{}", report::text(&outcome));
+}
+
+#[test]
+fn task_of_a_restarting_daemon_fails_its_requests_if_it_exits_or_its_machine_loses_power() {
+    for event in ["kind = 'crash', for_ms = 500", "kind = 'scale', count = 0"] {
+        let outcome = run_plan(&plan(&format!(
+            "region = [{{ name = 'a', nodes = 3 }}]\n\
+             event = [{{ kind = 'kill', announce_s = 10, hosts = 'a-3', at_ms = 5_000, for_ms = 4_000 }},\n\
+             {{ {event}, hosts = 'a-3', at_ms = 7_000 }}]"
+        )));
+        let incidents = Summary::of(&outcome.regions, &outcome.requests, None).incidents;
+        assert!((7_000_000..=7_050_000).contains(&incidents[0].from_us), "{event}: {incidents:?}");
+    }
 }
