@@ -7,7 +7,7 @@ use gossipd::record::Status;
 use super::units;
 use crate::results::outcome::{CheckResult, Detection, Outcome, Protocol, Second, StatusChange, Verdict};
 use crate::results::percentile::percentile;
-use crate::results::requests::Summary;
+use crate::results::requests::{Incident, Summary};
 use crate::scenario::plan::PPM;
 
 /// A named value with its unit.
@@ -181,14 +181,18 @@ fn verdict_of_judged(outcome: &Outcome) -> (&'static str, String) {
 /// The mark of a run that has passed, although requests have failed.
 pub(crate) const WARNING: &str = "!";
 
-/// What the clients saw in the regions that were hit hardest; none: no request failed.
+/// The incident that has cost the clients of a region the most requests; none: no request failed.
 fn failed_requests(outcome: &Outcome) -> Option<String> {
     let summary = |region| Summary::of(&outcome.regions, &outcome.requests, Some(region)).incidents;
     let regions: Vec<_> = (0..outcome.regions.len()).map(summary).collect();
-    let lowest_ppm = regions.iter().flatten().map(|incident| incident.lowest_ppm).min()?;
-    let longest_us = regions.iter().map(|all| all.iter().map(|incident| incident.disturbed_us).sum()).max()?;
-    let (share, span) = (units::percent(u64::from(PPM) - lowest_ppm), units::round_span(longest_us));
-    Some(format!("up to {share} of a region's requests failed, for {span}"))
+    let failed_ppm = |incident: &Incident| u64::from(PPM) - incident.lowest_ppm;
+    let incidents = regions.iter().flat_map(|all| all.iter().map(|incident| (incident, all.len())));
+    let (worst, count) = incidents.max_by_key(|(incident, _)| failed_ppm(incident) * incident.disturbed_us)?;
+
+    let share = units::percent(failed_ppm(worst));
+    let span = units::round_span(worst.disturbed_us);
+    let others = if count > 1 { format!(", in the worst of {count} disturbances") } else { String::new() };
+    Some(format!("up to {share} of a region's requests failed, for {span}{others}"))
 }
 
 /// The profile of a run, in words; none: gossipd has not run, or the result does not tell.

@@ -1,6 +1,6 @@
 //! What the clients of a user's file see.
 
-use gossip_sim::results::outcome::{Outcome, Verdict};
+use gossip_sim::results::outcome::{Outcome, Requests, Verdict};
 use gossip_sim::results::requests::Summary;
 use gossip_sim::scenario::Scenario;
 use gossip_sim::{Plan, report, run_plan};
@@ -83,4 +83,16 @@ fn task_of_a_restarting_daemon_fails_its_requests_if_it_exits_or_its_machine_los
         let incidents = Summary::of(&outcome.regions, &outcome.requests, None).incidents;
         assert!((7_000_000..=7_050_000).contains(&incidents[0].from_us), "{event}: {incidents:?}");
     }
+}
+
+#[test]
+fn headline_has_the_share_and_the_duration_of_one_incident() {
+    let outcome = run_plan(&plan("region = [{ name = 'a', nodes = 2 }]"));
+    let shares = [(4_000, 0), (4_050, 1_000_000), (10_000, 750_000), (12_000, 1_000_000)];
+    let sample = |(at_ms, ppm): (u64, u32)| Requests { at_us: at_ms * 1_000, ppm: vec![Some(ppm)] };
+    let text = report::text(&Outcome { requests: shares.map(sample).to_vec(), ..outcome });
+    assert!(
+        text.contains("up to 25.0 % of a region's requests failed, for 2 s, in the worst of 2 disturbances"),
+        "{text}"
+    );
 }
