@@ -53,7 +53,7 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn promise_names_a_test_that_exists() {
-    let folders = ["src", "services/src", "services/tests", "sim/tests", "tests"];
+    let folders = ["src", "services/src", "services/tests", "sim/src", "sim/tests", "tests"];
     let code: String = folders.into_iter().flat_map(rust_files).map(read).collect();
     let mut faults = Vec::new();
     for page in pages().into_iter().filter(|page| !WITHOUT_PROMISES.contains(&name(page).as_str())) {

@@ -224,7 +224,7 @@ fn agreement(plan: &Plan, world: &World, (recovered_us, converged): (Option<u64>
     let mut examples_us = Vec::new();
     if !converged {
         let Recovery { at_us, within_us, .. } = plan.recovery;
-        let limit = units::round_span(within_us);
+        let limit = format!("{} (set by [recovery] within_ms)", units::round_span(within_us));
         let limit_us = (at_us + within_us).min(world.now_us());
         let (when_us, what) = match recovered_us {
             Some(us) if us > within_us => (limit_us, format!("agreed after {}, limit {limit}", units::span(us))),

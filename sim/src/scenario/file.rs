@@ -300,7 +300,7 @@ pub struct Extra {
 pub struct RecoveryFile {
     /// When, in milliseconds; none: when the last fault with a duration has ended.
     pub at_ms: Option<u64>,
-    /// Time limit for agreement, in milliseconds. Default: 5,000.
+    /// Time limit for agreement, in milliseconds. Default: 5,000, or more if the timeouts need it.
     pub within_ms: Option<u64>,
     /// Which nodes must agree.
     pub mode: Mode,

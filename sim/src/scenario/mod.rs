@@ -23,6 +23,7 @@ mod random_pressure;
 mod random_regions;
 mod random_services;
 mod random_turnover;
+mod recovery_time;
 mod regions;
 mod resolve;
 mod select;

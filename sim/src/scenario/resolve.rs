@@ -15,6 +15,7 @@ use super::plan::{
     Recovery, SpecSetting, What,
 };
 use super::program::{ProgramPlan, Target};
+use super::recovery_time::default_within_ms;
 use super::regions::Regions;
 use super::select::SelectorContext;
 use super::task_hosts::{Steps, TaskHost};
@@ -376,8 +377,6 @@ fn watcher(file: &WatcherFile, context: &SelectorContext<'_>) -> Result<WatcherP
     })
 }
 
-/// The time limit for agreement after the faults, unless the file says otherwise, in milliseconds.
-const WITHIN_MS: u64 = 5_000;
 const BEYOND_BOUND_MS: u64 = 3_000;
 
 fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_us: u64) -> Result<Recovery, String> {
@@ -396,10 +395,11 @@ fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_u
             (0..context.regions.hosts()).filter(|host| !touched.contains(host)).collect()
         }
     };
+    let limit_ms = limit_ms.unwrap_or_else(|| default_within_ms(file, faults, context.regions.hosts(), at_us));
     // A run has to outlast the bounds of services, or it could not break them.
     let profile = file.profile.unwrap_or_default();
     let bounds_ms = file.services.values().map(|bounds| bounds.missing_ms(profile).max(bounds.surplus_after_heal_ms));
-    let within_ms = bounds_ms.map(|ms| u64::from(ms) + BEYOND_BOUND_MS).fold(limit_ms.unwrap_or(WITHIN_MS), u64::max);
+    let within_ms = bounds_ms.map(|ms| u64::from(ms) + BEYOND_BOUND_MS).fold(limit_ms, u64::max);
     Ok(Recovery { at_us, within_us: within_ms * MS, mode: *mode, core })
 }
 
