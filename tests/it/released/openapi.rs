@@ -3,6 +3,8 @@
 //! A request that was accepted is accepted: no route, method, parameter, field or word is gone, and none is newly
 //! required. An answer has the fields that it had, of the same type. Clients ignore fields that they do not know, and read
 //! unknown words as `other`, except those of [`CLOSED`].
+//!
+//! A field that an answer has gained is not required, as older daemons do not send it. The recorded answers check that this daemon does.
 
 use std::collections::BTreeSet;
 
@@ -262,11 +264,29 @@ fn released() -> Vec<Value> {
     versions().iter().map(|version| serde_json::from_str(&read(version, "openapi.json")).unwrap()).collect()
 }
 
+/// The fields of answers that only the newer document requires.
+fn newly_required(newer: &Value, older: &Value) -> Vec<String> {
+    lost(newer, older).into_iter().filter(|what| what.ends_with(" may be missing now")).collect()
+}
+
 #[test]
 fn released_requests_are_accepted_and_answers_have_their_fields() {
     let present = Node::started("a").get("/openapi.json").json();
+    let released = released();
+    // The documents up to 0.9.0 require the fields that their versions have added.
+    let added = Vec::from_iter(released.windows(2).flat_map(|pair| newly_required(&pair[1], &pair[0])));
+    for old in &released {
+        let mut lost = lost(old, &present);
+        lost.retain(|what| !added.contains(what));
+        assert_eq!(lost, [""; 0]);
+    }
+}
+
+#[test]
+fn answers_require_no_field_that_a_released_daemon_lacks() {
+    let present = Node::started("a").get("/openapi.json").json();
     for old in released() {
-        assert_eq!(lost(&old, &present), [""; 0]);
+        assert_eq!(newly_required(&present, &old), [""; 0], "add them to ADDED in src/agent/http/schema_rules.rs");
     }
 }
 
