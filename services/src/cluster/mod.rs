@@ -9,6 +9,7 @@
 //! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
+//! | [`ports`] | published ports that several services have |
 //! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
 
 pub(crate) mod completions;
@@ -17,6 +18,7 @@ pub(crate) mod daemon;
 pub(crate) mod documents;
 pub(crate) mod index;
 pub(crate) mod pasts;
+pub(crate) mod ports;
 pub(crate) mod report;
 pub(crate) mod stamps;
 mod tasks;

@@ -8,8 +8,8 @@ use gossipd::record::Status;
 use gossipd::record::network::PORTS_MAX;
 use tokio::time::sleep;
 
-use crate::cluster::conflicts::LostPort;
 use crate::cluster::daemon::Daemon;
+use crate::cluster::ports::LostPort;
 use crate::cluster::report::Reporter;
 use crate::cluster::{SharedTables, Tables};
 use crate::model::document::Document;
