@@ -7,6 +7,8 @@
 //!
 //! The agent reads what is in force, not only what is there: after `iptables -F`, Docker's chains still exist, but no packet reaches them. The
 //! rules that Docker had for the tasks are replaced, until Docker has them again.
+//!
+//! The agent reads only these two tables, as `iptables-save` fails at a rule that `nft` has written and that it cannot print.
 
 use anyhow::Result;
 
@@ -137,28 +139,67 @@ fn is_whole(saved: &str) -> bool {
     is_in_table == Some(false)
 }
 
-/// What `iptables-save` prints. None: it is not installed.
+/// What `iptables-save` prints of one table. None: it is not installed.
 ///
 /// # Errors
 /// It fails, or its output is invalid.
-pub(super) fn saved() -> Result<Option<String>> {
-    optional(read("iptables-save", is_whole))
+fn saved(table: &str) -> Result<Option<String>> {
+    optional(read(&format!("iptables-save -t {table}"), is_whole))
+}
+
+/// The same for a table that a kernel may lack. Such a table has no rules.
+fn saved_if_present(table: &str) -> Result<String> {
+    match saved(table) {
+        Err(error) if error.to_string().contains("does not exist") => Ok(String::new()),
+        listed => listed.map(Option::unwrap_or_default),
+    }
+}
+
+/// What `iptables-save` prints of all tables, in one part or in several. Without the program, the text is empty.
+pub(super) fn all_tables() -> Vec<Result<String>> {
+    match optional(read("iptables-save", is_whole)) {
+        Ok(listed) => vec![Ok(listed.unwrap_or_default())],
+        // The list ends at the first rule that the program cannot print.
+        Err(_) => ["filter", "nat", "mangle", "raw", "security"].map(saved_if_present).into(),
+    }
+}
+
+/// Whether the table `raw`, as `nft` lists it, lets the packets of other nodes pass: Docker has no rule that drops them, or the rules of
+/// the agent come first.
+fn passes_raw_table(listed: &str, subnet: Subnet, config: &NetworkConfig) -> bool {
+    let of_docker = format!("iifname != \"{BRIDGE}\"");
+    let Some((before, _)) = listed.split_once(&of_docker) else { return true };
+    links(config).all(|link| {
+        let words = [format!("iifname \"{link}\""), format!("ip daddr {subnet} "), " accept".to_owned()];
+        before.lines().any(|line| words.iter().all(|word| line.contains(word)))
+    })
 }
 
 /// Adds the rules that are missing. Without `iptables` there is nothing that they have to precede.
 ///
 /// # Errors
-/// `iptables` does not list its rules, or refuses a rule.
+/// `iptables` does not list a table that needs rules, or refuses a rule.
 pub(super) fn accept_packets(subnet: Subnet, config: &NetworkConfig) -> Result<()> {
-    let Some(saved) = saved()? else { return Ok(()) };
-    let lines = forward_changes(&saved, config);
+    let Some(filter) = saved("filter")? else { return Ok(()) };
+    let lines = forward_changes(&filter, config);
     let mut done = Ok(());
     if !lines.is_empty() {
         // One transaction: no packet meets the chain without the rules.
         let input = format!("*filter\n{}\nCOMMIT\n", lines.join("\n"));
         done = run("iptables-restore", &["-w", "--noflush"], &input).map(drop);
     }
-    let (missing, surplus) = changes(&saved, subnet, config);
+
+    let raw = saved_if_present("raw");
+    let (mut missing, surplus) = changes(&format!("{filter}{}", raw.as_deref().unwrap_or_default()), subnet, config);
+    if let Err(error) = raw {
+        // `iptables` may not find a rule in such a table either, so each pass would add it again.
+        missing.retain(|rule| rule.table != "raw");
+        let listed = read("nft list table ip raw", |text| text.ends_with("\n}\n"));
+        if !listed.is_ok_and(|listed| passes_raw_table(&listed, subnet, config)) {
+            done = done.and(Err(error));
+        }
+    }
+
     for rule in surplus {
         done = done.and(run_line(&rule.command("-D")).map(drop));
     }
@@ -176,8 +217,8 @@ pub(super) fn accept_packets(subnet: Subnet, config: &NetworkConfig) -> Result<(
 
 /// Removes all rules of the agent. Returns their chains.
 pub(super) fn remove() -> Vec<String> {
-    let saved = LastError::default().take(saved()).flatten();
-    let own = parse(&saved.unwrap_or_default()).into_iter().filter(Rule::is_own);
+    let tables = ["filter", "raw"].into_iter().filter_map(|table| LastError::default().take(saved_if_present(table)));
+    let own = parse(&tables.collect::<String>()).into_iter().filter(Rule::is_own);
     own.filter(|rule| run_line(&rule.command("-D")).is_ok()).map(|rule| rule.chain).collect()
 }
 
@@ -289,6 +330,20 @@ COMMIT
         let old =
             "*raw\n-A PREROUTING -d 10.210.9.0/24 -i gossipdtun0 -m comment --comment gossipd_services -j ACCEPT\n";
         assert!(!apply(old).contains("10.210.9.0"));
+    }
+
+    #[test]
+    fn raw_table_that_only_nft_lists_needs_the_rules_of_the_agent_only_ahead_of_a_rule_of_docker() {
+        let pool: Pool = "10.210.0.0/16".parse().unwrap();
+        let subnet = pool.subnet_of([10, 210, 1, 0].into()).unwrap();
+        let passes = |rules: &[&str]| passes_raw_table(&rules.join("\n"), subnet, &NetworkConfig::default());
+        let native = "meta skuid 1000 meta mark set 0x00000002";
+        let of_docker = "iifname != \"gossipd0\" ip daddr 10.210.1.2 counter packets 0 bytes 0 drop";
+        let [tunnel, names] = ["gossipdtun0", "gossipddns0"]
+            .map(|link| format!("iifname \"{link}\" ip daddr 10.210.1.0/24  counter packets 0 bytes 0 accept"));
+
+        assert!(passes(&[native]) && passes(&[native, &names, &tunnel, of_docker]));
+        assert!(!passes(&[native, of_docker]) && !passes(&[&names, of_docker, &tunnel]));
     }
 
     #[test]

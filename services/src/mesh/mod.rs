@@ -319,7 +319,8 @@ impl Agent {
             in_force: None,
             confirmations: Confirmations::default(),
             probes: Probes::default(),
-            keeps_former_names_address: shared.docker.is_some() && names::is_former_address_named(iptables::saved()),
+            keeps_former_names_address: shared.docker.is_some()
+                && names::is_former_address_named(iptables::all_tables()),
             has_guarded_ports: shared.docker.is_some() && unpublished::is_in_kernel(),
             claim_due: None,
             sync_due: None,

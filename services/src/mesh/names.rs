@@ -17,11 +17,11 @@ pub(super) const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
 
 /// Whether the firewall of another program names [`SOCKETS`]. gossipd 0.4.0 has forwarded the queries to that address, and an operator may admit
 /// only that address. If a firewall cannot be read, queries keep the address that the last process has chosen.
-/// `of_iptables`: what `iptables-save` prints, if it is installed.
-pub(super) fn is_former_address_named(of_iptables: Result<Option<String>>) -> bool {
+/// `of_iptables`: see [`iptables::all_tables`](super::iptables::all_tables).
+pub(super) fn is_former_address_named(of_iptables: Vec<Result<String>>) -> bool {
     let own = format!("inet {TABLE} {{");
     let ruleset = read("nft list ruleset", |text| text.is_empty() || text.ends_with("\n}\n"));
-    [ruleset, of_iptables.map(Option::unwrap_or_default)].into_iter().any(|listed| {
+    std::iter::once(ruleset).chain(of_iptables).any(|listed| {
         let Some(listed) = LastError::default().take(listed) else {
             return netlink::names_address(TABLE, QUERIES, SOCKETS);
         };

@@ -74,7 +74,7 @@ fn tunnels(machine: &Machine<'_>) -> String {
 }
 
 /// Returns when the agent of the first machine has applied a change, or has said that it cannot.
-fn wait_for_pass(machine: &Machine<'_>, port: u16) {
+pub(crate) fn wait_for_pass(machine: &Machine<'_>, port: u16) {
     machine.sh(&format!("gossipctl endpoint add probe{port} --publish {port}:80"));
     machine.wait_for_text("nft list map inet gossipd_services published", &format!("tcp . {port}"));
 }
@@ -186,6 +186,64 @@ fn queries_keep_the_address_that_a_firewall_names_while_that_firewall_cannot_be_
                 let rules = machine.sh("nft list chain inet gossipd_services names_query");
                 assert!(rules.contains("169.254.210.53"), "{lines}: {rules}");
             }
+        },
+    );
+}
+
+/// The script of a [stand-in](stand_in) for `iptables-save` that cannot print one table, and says this about it.
+fn without_table(table: &str, error: &str) -> String {
+    format!("case \"$*\" in '' | '-t {table}') echo '{error}' >&2; exit 1 ;; esac")
+}
+
+#[test]
+fn only_a_table_of_iptables_that_needs_rules_is_a_finding_if_it_cannot_be_read() {
+    const UNREADABLE: &str = "Parsing nftables rule failed";
+    if let Some(reason) = unmet_requirement(&["bash --version"]) {
+        return skip(&reason);
+    }
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            wait_for_pass(machine, 9_000);
+            let count_rules = |machine: &Machine<'_>| machine.sh("iptables -t raw -S | grep -c gossipd_services");
+            let before = count_rules(machine);
+            for (table, error) in [("mangle", UNREADABLE), ("raw", UNREADABLE), ("raw", "Table does not exist")] {
+                stand_in(machine.host, "iptables-save", &without_table("filter", UNREADABLE));
+                machine.sh("iptables -F FORWARD");
+                machine.wait_for_text("gossipctl status", "not up to date: iptables-save -t filter");
+
+                stand_in(machine.host, "iptables-save", &without_table(table, error));
+                machine.wait_for_no_text("gossipctl status", "not up to date");
+                machine.wait_for_text("iptables -S FORWARD", "gossipd_services");
+                assert_eq!(count_rules(machine), before, "{table}: {error}");
+            }
+
+            // Docker's rule would drop the packets of other nodes.
+            stand_in(machine.host, "iptables-save", &without_table("raw", UNREADABLE));
+            machine.sh("iptables -t raw -I PREROUTING -d 10.210.0.0/16 ! -i gossipd0 -j DROP");
+            machine.wait_for_text("gossipctl status", "not up to date: iptables-save -t raw");
+        },
+    );
+}
+
+#[test]
+fn address_that_a_readable_table_of_iptables_names_is_found_beside_an_unreadable_table() {
+    if let Some(reason) = unmet_requirement(&["bash --version"]) {
+        return skip(&reason);
+    }
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            // As with iptables-legacy, `nft` does not list the rule.
+            let nat = "printf '*nat\\n-A PREROUTING -d 169.254.210.53/32 -j ACCEPT\\nCOMMIT\\n'; exit";
+            let lines = format!("{}\n[ \"$*\" != '-t nat' ] || {{ {nat}; }}", without_table("mangle", "cannot print"));
+            stand_in(machine.host, "iptables-save", &lines);
+            machine.swarm.restart();
+            machine.wait_for_text("nft list chain inet gossipd_services names_query", "169.254.210.53");
         },
     );
 }
