@@ -446,6 +446,23 @@ impl ServiceSpec {
         self.ports.iter().filter(move |port| port.mode == mode).map(|port| (port.protocol, port.published))
     }
 
+    pub(crate) fn publishes(&self, port: PublishedPort, mode: PublishMode) -> bool {
+        self.published(mode).any(|own| own == port)
+    }
+
+    /// The command that removes a published port from the service. Docker's client finds a port by its target, its protocol and its mode.
+    pub(crate) fn unpublish_command(&self, (protocol, published): PublishedPort, mode: PublishMode) -> String {
+        let port =
+            self.ports.iter().find(|port| (port.protocol, port.published, port.mode) == (protocol, published, mode));
+        let target = port.map_or(published, |port| port.target);
+        let name = &self.name;
+        if mode == PublishMode::Host {
+            format!("docker service update --publish-rm mode=host,target={target},protocol={protocol} {name}")
+        } else {
+            format!("docker service update --publish-rm {target}/{protocol} {name}")
+        }
+    }
+
     pub(crate) fn host_ports(&self) -> BTreeSet<PublishedPort> {
         self.published(PublishMode::Host).collect()
     }

@@ -232,13 +232,27 @@ fn check_references(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -
             Cause::Invalid.refuse("--network host cannot be combined with other networks: leave one of them out")
         );
     }
-    let [ports, known] = [spec, before].map(|spec| BTreeSet::from_iter(spec.published(PublishMode::Ingress)));
-    let ports = &ports - &known;
-    let others = tables.services.all().filter(|other| other.name != spec.name);
-    for other in others {
-        if let Some((_, port)) = other.spec.published(PublishMode::Ingress).find(|port| ports.contains(port)) {
-            let (name, id) = (&other.name, &other.id);
-            let message = format!("port '{port}' is already in use by service '{name}' ({id}) as an ingress port");
+    check_port_conflicts(tables, spec, before)
+}
+
+/// Refuses a port that the present spec of another service has, unless both have the mode `host`: their tasks can run on different nodes.
+/// `before`: the spec that this one replaces. It may keep its ports, as gossipd 0.9.0 has accepted a host port beside a port of the mesh.
+fn check_port_conflicts(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
+    use PublishMode::{Host, Ingress};
+
+    for (own_mode, other_mode) in [(Ingress, Ingress), (Ingress, Host), (Host, Ingress)] {
+        let new: BTreeSet<_> = spec.published(own_mode).filter(|port| !before.publishes(*port, own_mode)).collect();
+        for other in tables.services.all().filter(|other| other.name != spec.name) {
+            let Some(port) = other.spec.published(other_mode).find(|port| new.contains(port)) else { continue };
+            let kind = if other_mode == Host { "a host-published port" } else { "an ingress port" };
+            // Up to the semicolon, these are the words of a Swarm.
+            let message = format!(
+                "port '{}' is already in use by service '{}' ({}) as {kind}; remove the port from that service first: '{}'",
+                port.1,
+                other.name,
+                other.id,
+                other.spec.unpublish_command(port, other_mode)
+            );
             return Err(Cause::Invalid.refuse(format!("rpc error: code = InvalidArgument desc = {message}")));
         }
     }
