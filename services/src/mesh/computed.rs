@@ -10,7 +10,8 @@ use gossipd_core::traffic::Machine;
 
 use super::config::NetworkConfig;
 use super::containers::{Containers, Subnets};
-use super::targets::{PortOwners, Targets};
+use super::port_owners::{Excluded, PortOwners};
+use super::targets::Targets;
 use super::wanted::{Inputs, Settings};
 use crate::cluster::Tables;
 use crate::cluster::index::Group;
@@ -32,18 +33,12 @@ pub(super) struct Own<'a> {
 
 impl<'a> Own<'a> {
     /// The inputs for all services.
-    pub(super) fn inputs(self, tables: &'a Tables) -> Inputs<'a> {
+    pub(super) fn inputs(self, tables: &'a Tables, excluded: Excluded) -> Inputs<'a> {
         let services = tables.virtual_services().map(|(address, service)| (address, service.id.clone()));
-        let owners = tables.port_owners().into_iter().map(|(port, owner)| (port, owner.id.clone()));
-        self.inputs_for(tables, services.collect(), PortOwners::new(owners.collect()))
+        self.inputs_for(tables, services.collect(), excluded)
     }
 
-    fn inputs_for(
-        self,
-        tables: &'a Tables,
-        services: BTreeMap<Ipv4Addr, String>,
-        port_owners: PortOwners,
-    ) -> Inputs<'a> {
+    fn inputs_for(self, tables: &'a Tables, services: BTreeMap<Ipv4Addr, String>, excluded: Excluded) -> Inputs<'a> {
         let Self { me, pool, is_encrypted, has_secure_link, listening, machines } = self;
         Inputs {
             me,
@@ -59,7 +54,7 @@ impl<'a> Own<'a> {
             machines,
             services,
             workers: tables.agents(),
-            port_owners,
+            excluded,
         }
     }
 }
@@ -96,6 +91,7 @@ impl Computed {
         &mut self,
         tables: &Tables,
         own: Own<'_>,
+        port_owners: &mut PortOwners,
         (before, read): (&NetworkConfig, Stamp),
     ) -> Option<NetworkConfig> {
         if tables.stamps.registers > read || tables.stamps.all_traffic > read {
@@ -120,12 +116,13 @@ impl Computed {
             }
         }
 
+        let excluded = port_owners.unchanged(tables, &ports, own.me)?;
         let mut config = before.clone();
         let subnets = self.subnets_in(own.pool);
         for service in tables.tasks().changed_since(read)? {
             self.containers.update(&mut config.separation, tables, service, &subnets)?;
         }
-        let inputs = own.inputs_for(tables, services, self.targets.port_owners());
+        let inputs = own.inputs_for(tables, services, excluded);
         inputs.update(&mut config, &ports, &mut self.targets, &self.subnets);
         Some(config)
     }

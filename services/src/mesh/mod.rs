@@ -8,6 +8,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`wanted`], [`config`] | the configuration that this machine should have (pure), and its data |
+//! | [`port_owners`] | which service gets a port that several services publish |
 //! | [`computed`], [`targets`] | the parts of it that the next pass need not compute again |
 //! | [`surroundings`], [`silent_nodes`] | what gossipd does not tell: this machine, and machines without a daemon |
 //! | [`kernel`] | compares the configuration with the kernel, through the modules below |
@@ -74,6 +75,7 @@ mod nf_tables;
 mod notices;
 mod other_firewalls;
 mod pool;
+pub(crate) mod port_owners;
 mod probes;
 mod return_path;
 mod ruleset;
@@ -112,6 +114,7 @@ use self::computed::{Computed, Own};
 use self::config::{NetworkConfig, TUNNEL};
 use self::confirmations::Confirmations;
 use self::kernel::Kernel;
+use self::port_owners::PortOwners;
 use self::probes::Probes;
 use self::secure_link::SecureLink;
 use self::silent_nodes::SilentNodes;
@@ -168,6 +171,7 @@ struct Agent {
     keys: wireguard::Keys,
     kernel: Kernel,
     computed: Computed,
+    port_owners: PortOwners,
     /// None: the last pass has not put all into force.
     in_force: Option<InForce>,
     confirmations: Confirmations,
@@ -316,6 +320,7 @@ impl Agent {
             keys: wireguard::Keys::default(),
             kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
             computed: Computed::default(),
+            port_owners: PortOwners::load(&args.state_dir),
             in_force: None,
             confirmations: Confirmations::default(),
             probes: Probes::default(),
@@ -381,7 +386,7 @@ impl Agent {
             return None;
         }
         let own = own(me, &self.args, &self.secure_link, &self.surroundings, &self.silent_nodes);
-        self.computed.update(tables, own, (self.kernel.applied()?, read))
+        self.computed.update(tables, own, &mut self.port_owners, (self.kernel.applied()?, read))
     }
 
     /// A whole pass.
@@ -438,7 +443,9 @@ impl Agent {
                 config.guards_ports =
                     guard.and_then(|guard| *guard.is_needed.borrow()).unwrap_or(self.has_guarded_ports);
                 let services = config.services.keys().copied().collect();
-                let failed = self.kernel.apply(*config, daemon).await?;
+                let applied = self.kernel.apply(*config, daemon).await;
+                self.port_owners.store();
+                let failed = applied?;
                 self.shared.local.set_in_force(services);
                 if let Some(guard) = guard {
                     guard.is_in_force.send_replace(self.kernel.applied().is_some_and(|applied| applied.guards_ports));
@@ -464,7 +471,9 @@ impl Agent {
 
     /// What this node has to do. `labels`: see [`Agent::labels`].
     fn step(&mut self, tables: &Tables, me: NodeId, labels: &BTreeMap<String, String>) -> Step {
-        let inputs = own(me, &self.args, &self.secure_link, &self.surroundings, &self.silent_nodes).inputs(tables);
+        let excluded = self.port_owners.decide(tables, me);
+        let inputs =
+            own(me, &self.args, &self.secure_link, &self.surroundings, &self.silent_nodes).inputs(tables, excluded);
         if inputs.ingress().is_none() {
             return Step::Attach;
         }

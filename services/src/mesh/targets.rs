@@ -9,9 +9,10 @@ use gossipd::record::NodeId;
 use gossipd_core::traffic::Machine;
 
 use super::config::Backends;
+use super::port_owners::Excluded;
 use crate::cluster::index::{Group, Index};
 use crate::cluster::stamps::Stamp;
-use crate::model::net::{PublishedPort, Subnet};
+use crate::model::net::Subnet;
 
 /// What follows from the endpoints of one port or service.
 #[derive(Debug, Default)]
@@ -23,16 +24,13 @@ pub(super) struct Target {
     pub(super) silent: BTreeSet<SocketAddr>,
 }
 
-/// The ids of the [owners of ports](crate::cluster::Tables::port_owners).
-pub(super) type PortOwners = Arc<BTreeMap<PublishedPort, String>>;
-
 /// What a target depends on, beside its endpoints.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Basis {
     pub(super) me: NodeId,
     pub(super) all_traffic: Stamp,
     pub(super) machines: BTreeMap<NodeId, Machine>,
-    pub(super) port_owners: PortOwners,
+    pub(super) excluded: Excluded,
     pub(super) unrouted: BTreeSet<Subnet>,
 }
 
@@ -54,11 +52,6 @@ impl Targets {
     /// Forgets one target, and returns it.
     pub(super) fn take(&mut self, group: &Group) -> Option<Target> {
         self.known.remove(group).map(|(_, target)| target)
-    }
-
-    /// Those of the last [`Self::refresh`].
-    pub(super) fn port_owners(&self) -> PortOwners {
-        self.basis.as_ref().map(|basis| Arc::clone(&basis.port_owners)).unwrap_or_default()
     }
 
     pub(super) fn get(&mut self, group: Group, index: &Index, find: impl FnOnce(&Group) -> Target) -> &Target {

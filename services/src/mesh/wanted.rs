@@ -32,7 +32,8 @@ use gossipd_core::reserved::{
 use gossipd_core::traffic::{Announced, Machine, Observed, Traffic};
 
 use super::config::{Backends, NetworkConfig, Place, Remote, Unpublished};
-use super::targets::{Basis, PortOwners, Target, Targets};
+use super::port_owners::Excluded;
+use super::targets::{Basis, Target, Targets};
 use super::wireguard;
 use crate::cluster::index::{Group, Index};
 use crate::cluster::stamps::Stamp;
@@ -116,7 +117,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) services: BTreeMap<Ipv4Addr, String>,
     /// Nodes whose agents run tasks.
     pub(crate) workers: BTreeSet<NodeId>,
-    pub(crate) port_owners: PortOwners,
+    pub(crate) excluded: Excluded,
 }
 
 impl Inputs<'_> {
@@ -210,16 +211,15 @@ impl Inputs<'_> {
     /// The ports of an endpoint to which a published port leads from this node. `addresses`: those that this node reaches.
     fn target_ports(&self, endpoint: &Endpoint, published: PublishedPort, addresses: &[IpAddr]) -> Vec<u16> {
         let service = endpoint.service.as_ref().and_then(|service| service.id.as_deref());
-        // A younger service has the port, too, or an old task has it from an earlier spec.
-        let is_lost = endpoint.labels.contains_key(TASK_LABEL)
-            && service.zip(self.port_owners.get(&published)).is_some_and(|(own, owner)| own != owner);
+        let is_excluded = endpoint.labels.contains_key(TASK_LABEL)
+            && service.zip(self.excluded.get(&published)).is_some_and(|(own, excluded)| excluded.contains(own));
 
         let host = self.table.attachment(endpoint.network, endpoint.node).map(|attachment| attachment.data_path_addr);
         let has_nodes_address = addresses.iter().all(|address| Some(*address) == host);
         let is_led = |port: &&Port| {
             // A process with the address of its node listens on the published port itself.
             let is_direct = port.target == port.published && has_nodes_address;
-            if port.mode == PublishMode::Ingress { !is_lost } else { endpoint.node == self.me && !is_direct }
+            if port.mode == PublishMode::Ingress { !is_excluded } else { endpoint.node == self.me && !is_direct }
         };
         let ports = endpoint.ports.iter().filter(|port| (port.protocol, port.published) == published);
         ports.filter(is_led).map(|port| port.target).collect()
@@ -386,11 +386,11 @@ impl Inputs<'_> {
             ..NetworkConfig::default()
         };
         let nearness = nearness(self.members.iter());
-        let port_owners = Arc::clone(&self.port_owners);
+        let excluded = Arc::clone(&self.excluded);
         let mut routed = subnets.clone();
         routed.retain(|_, subnet| !unrouted.contains(subnet));
         let machines = self.machines.clone();
-        let basis = Basis { me: self.me, all_traffic: self.all_traffic, machines, port_owners, unrouted };
+        let basis = Basis { me: self.me, all_traffic: self.all_traffic, machines, excluded, unrouted };
         targets.refresh(basis, self.index);
         let find = |group: &Group| self.target(group, &routed, &nearness);
         self.add_ports(&mut config, self.index.ports().filter(|port| !unchecked.contains(port)), targets, &find);
@@ -456,7 +456,7 @@ mod tests {
         listening: Listening,
         services: BTreeMap<Ipv4Addr, String>,
         workers: BTreeSet<NodeId>,
-        port_owners: PortOwners,
+        excluded: Excluded,
     }
 
     impl Cluster {
@@ -473,7 +473,7 @@ mod tests {
                 listening: Listening::default(),
                 services: BTreeMap::new(),
                 workers: BTreeSet::new(),
-                port_owners: PortOwners::default(),
+                excluded: Excluded::default(),
             }
         }
 
@@ -527,7 +527,7 @@ mod tests {
                 machines,
                 services,
                 workers: self.workers.clone(),
-                port_owners: Arc::clone(&self.port_owners),
+                excluded: Arc::clone(&self.excluded),
             }
             .config(Settings::default(), &mut Targets::default())
         }
@@ -586,8 +586,15 @@ mod tests {
             let labels = [(TASK_LABEL.to_owned(), String::new())].into();
             cluster.endpoints.push(Endpoint { service, labels, ..web(n, &format!("10.210.{n}.2/24")) });
         }
-        cluster.port_owners = Arc::new([((Protocol::Tcp, 8080), "older".to_owned())].into());
+        cluster.excluded = Arc::new([((Protocol::Tcp, 8080), ["newer".to_owned()].into())].into());
         assert_eq!(cluster.tasks(), ["10.210.2.2:80"]);
+        cluster.endpoints[4].labels.clear();
+        cluster.workers.insert(id(2));
+        assert_eq!(
+            cluster.tasks(),
+            ["10.210.2.2:80", "10.210.3.2:80"],
+            "an endpoint without a container shares the port"
+        );
     }
 
     #[test]

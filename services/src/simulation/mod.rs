@@ -17,6 +17,7 @@
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`spread`] | lives and stories about the number of tasks on each node; rule 12 |
+//! | [`port_owners`] | stories about a port that moves to another service |
 //! | [`ports`] | stories about services that want the same host port |
 //! | [`history`] | stories about the ended tasks that stay |
 //! | [`turns`] | stories about nodes that cannot act, and the nodes that are left |
@@ -82,6 +83,7 @@ mod once;
 mod operator;
 mod outages;
 mod passes;
+mod port_owners;
 mod ports;
 mod restarts;
 mod scale_down;

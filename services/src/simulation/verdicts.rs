@@ -5,7 +5,7 @@ use gossipd::record::Availability;
 use serde_json::{Value, json};
 
 use super::Shared;
-use super::engine::BROKEN_IMAGE;
+use super::engine::{BROKEN_IMAGE, LOCAL_IMAGE};
 use super::life::Fault;
 use super::operator::{Operator, VOLUME, spec};
 use super::story::{tell, wait};
@@ -316,6 +316,28 @@ fn isolated_or_unsynced_manager_and_a_worker_do_not_know() {
         world.end(0, Fault::Partition);
         wait(3).await;
         assert_eq!(judge.status().as_wanted, 1);
+    });
+}
+
+#[test]
+fn row_of_a_paused_update_names_a_removed_port_while_it_leads_to_old_tasks() {
+    judged(1, async |_, first, judge| {
+        let old = with(spec("web", 1, 1), "UpdateConfig.FailureAction", "pause");
+        first.deploy(&old).await.unwrap();
+        wait(12).await;
+        let failing = with(old, "TaskTemplate.ContainerSpec.Image", LOCAL_IMAGE);
+        let what = || judge.status().rows.into_iter().find(|row| row.state == ServiceState::Paused).unwrap().what;
+        first.deploy(&failing).await.unwrap();
+        wait(5).await;
+        assert!(!what().contains("still open"), "{}", what());
+
+        first.deploy(&with(failing, "EndpointSpec.Ports", json!([]))).await.unwrap();
+        wait(5).await;
+        assert!(what().contains(", and the removed port 8080/tcp is still open on its old tasks: "), "{}", what());
+
+        first.deploy(&spec("web2", 1, 1)).await.unwrap();
+        wait(5).await;
+        assert!(!what().contains("still open"), "{}", what());
     });
 }
 

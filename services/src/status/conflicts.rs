@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gossipd::api::{Member, PUBLISH_ADDRESS_LABEL};
 use gossipd::record::Status;
-use gossipd::record::network::PORTS_MAX;
+use gossipd::record::network::{PORTS_MAX, PublishMode};
 use tokio::time::sleep;
 
 use crate::cluster::daemon::Daemon;
@@ -34,6 +34,7 @@ pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infall
 pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
     let ports = ports.chain(tables.yielded_ports().into_iter().map(|lost| of_yielded_port(&lost)));
+    let ports = ports.chain(tables.shadowed_ports().into_iter().map(|lost| of_shadowed_port(&lost)));
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
     let files = tables.services.all().filter_map(|service| of_file(tables, service));
     let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(of_full_disks(tables));
@@ -112,29 +113,52 @@ fn of_full_disks(tables: &Tables) -> Option<Problem> {
     ))
 }
 
-fn of_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) -> Problem {
+fn of_port(lost @ LostPort { port: (protocol, port), winner, loser }: &LostPort) -> Problem {
     let (winner, name) = (&winner.name, &loser.name);
-    let target = loser.spec.ports.iter().find(|mapping| (mapping.protocol, mapping.published) == (*protocol, *port));
-    let target = target.map_or(*port, |mapping| mapping.target);
     Problem::new(
         Kind::Conflicts,
         format!("port {port}/{protocol} does not lead to service {name}: the older service {winner} has the same port"),
-        format!(
-            "on a manager: docker service update --publish-rm {target}/{protocol} {name}, then --publish-add another port"
-        ),
+        remedy_by_other_port(lost),
     )
 }
 
-fn of_yielded_port(LostPort { port: (protocol, port), winner, loser }: &LostPort<'_>) -> Problem {
+fn of_yielded_port(LostPort { port: (protocol, port), winner, loser }: &LostPort) -> Problem {
     let (winner, name) = (&winner.name, &loser.name);
     Problem::new(
         Kind::Conflicts,
         format!(
             "port {port}/{protocol} no longer leads to the old tasks of service {name}: service {winner} has taken it"
         ),
-        format!(
-            "let the update of {name} end; if it is paused, see why with 'gossipctl service ps {name}', and deploy a corrected spec"
-        ),
+        remedy_by_update(name),
+    )
+}
+
+fn of_shadowed_port(lost @ LostPort { port: (protocol, port), winner, loser }: &LostPort) -> Problem {
+    let is_loser_old = !loser.spec.publishes(lost.port, PublishMode::Ingress);
+    let is_winner_old = !winner.spec.publishes(lost.port, PublishMode::Host);
+    let remedy = match (is_loser_old, is_winner_old) {
+        (true, _) => remedy_by_update(&loser.name),
+        (false, true) => remedy_by_update(&winner.name),
+        (false, false) => remedy_by_other_port(lost),
+    };
+
+    let loser = format!("{}service {}", if is_loser_old { "the old tasks of " } else { "" }, loser.name);
+    let winner = format!("{}service {}", if is_winner_old { "an old task of " } else { "" }, winner.name);
+    Problem::new(
+        Kind::Conflicts,
+        format!("port {port}/{protocol} does not lead to {loser} on nodes where {winner} publishes it with mode=host"),
+        remedy,
+    )
+}
+
+fn remedy_by_other_port(LostPort { port, loser, .. }: &LostPort) -> String {
+    let command = loser.spec.unpublish_command(*port, PublishMode::Ingress);
+    format!("on a manager: {command}, then --publish-add another port")
+}
+
+fn remedy_by_update(name: &str) -> String {
+    format!(
+        "let the update of {name} end; if it is paused, see why with 'gossipctl service ps {name}', and deploy a corrected spec"
     )
 }
 

@@ -2,8 +2,12 @@
 
 use crate::cluster::{present_programs, wait_for};
 use crate::host::on_machines;
+use crate::machines::Machine;
+use crate::real_hosts::remedy;
 use crate::released_programs::released_programs;
+use crate::skip::skip;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
+use crate::tools::wait_for_pass;
 
 #[test]
 fn task_of_the_released_version_keeps_its_container_and_its_port_and_another_service_waits_for_that_port() {
@@ -105,6 +109,88 @@ fn update_may_publish_a_port_on_which_the_old_task_listens_but_not_that_of_anoth
             let error = "port 9101/tcp of this node is used by another process";
             machine.wait_for_text("gossipctl service ps exporter", error);
             assert_eq!(machine.containers("exporter"), second);
+        },
+    );
+}
+
+/// A command of Docker's client that may be refused.
+fn try_docker(machine: &Machine<'_>, line: &str) -> Result<String, String> {
+    machine.host.namespace.sh(&format!("{} {line}", machine.swarm.command()))
+}
+
+/// Creates a service on the first machine whose web server answers with the name of the service.
+fn create_named(machine: &Machine<'_>, name: &str, options: &str) -> Result<String, String> {
+    let program = format!("small sh -c 'echo {name} >/index.html; exec /bin/busybox httpd -f -p 80 -h /'");
+    let options = format!("--stop-signal KILL --constraint node.hostname==swarm1 {options}");
+    try_docker(machine, &format!("service create --detach --name {name} {options} {program}"))
+}
+
+/// Waits until 20 requests in a row for port 8080 of the first machine get this answer, or `closed`.
+#[track_caller]
+fn wait_for_answers(machine: &Machine<'_>, expected: &str) {
+    wait_for(expected, || {
+        let answers = machine.sh("for n in $(seq 20); do curl -sm 2 http://10.130.0.1:8080/ || echo closed; done");
+        if answers.lines().eq([expected; 20]) { Ok(()) } else { Err(answers) }
+    });
+}
+
+#[test]
+fn port_moves_to_another_service_when_that_has_a_task_and_stays_there_after_a_restart_of_the_agent() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            create_named(machine, "app", "--publish 8080:80").unwrap();
+            wait_for_answers(machine, "app");
+            // The image is missing, so the old task runs on.
+            machine.swarm.docker("service update --detach --no-resolve-image --publish-rm 80 --image absent app");
+            machine.wait_for_text("gossipctl status", "8080/tcp is still open");
+            create_named(machine, "proxy", "--replicas 0 --publish 8080:80").unwrap();
+            machine.swarm.restart();
+            wait_for_pass(machine, 9_000);
+            wait_for_answers(machine, "app");
+
+            machine.swarm.docker("service scale --detach proxy=1");
+            wait_for_answers(machine, "proxy");
+            machine.swarm.docker("service scale --detach proxy=0");
+            wait_for_answers(machine, "closed");
+            machine.swarm.restart();
+            wait_for_pass(machine, 9_001);
+            wait_for_answers(machine, "closed");
+            assert_eq!(machine.containers("app").len(), 1);
+        },
+    );
+}
+
+#[test]
+fn host_port_wins_against_a_stored_port_of_the_mesh_and_the_advised_commands_remove_each_port() {
+    let Some(released) = released_programs() else { return };
+    on_machines(
+        (1, &released),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            create_named(machine, "admin", "--publish 8080:80").unwrap();
+            wait_for_answers(machine, "admin");
+            if create_named(machine, "proxy", "--publish mode=host,published=8080,target=80").is_err() {
+                return skip("the released version stores no such pair");
+            }
+            wait_for_replicas(&machine.swarm, "proxy", "1/1");
+
+            machine.install(present_programs());
+            wait_for_answers(machine, "proxy");
+            let advice = wait_for("the finding", || remedy(machine.host, "service admin on nodes where service proxy"));
+            let (command, _) = advice.split_once("docker ").unwrap().1.split_once(',').unwrap();
+            machine.swarm.docker(&format!("{command} --detach"));
+            machine.wait_for_no_text("gossipctl status", "port 8080/tcp");
+
+            let add = "service update --detach --publish-add 8080:80 admin";
+            let refusal = try_docker(machine, add).unwrap_err();
+            let (command, _) = refusal.split_once("first: 'docker ").unwrap().1.split_once('\'').unwrap();
+            machine.swarm.docker(&format!("{command} --detach"));
+            machine.swarm.docker(add);
+            wait_for_answers(machine, "admin");
         },
     );
 }

@@ -16,7 +16,7 @@
 //! | `encryption` | overlay networks that want encryption |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
 //! | `host` | names and the engine beside what a machine has: a name server, a firewall, settings of the engine, systemd |
-//! | `host_ports` | services that want the same port of a node, through an upgrade |
+//! | `host_ports` | services that want the same port of a node, through an upgrade; a port that moves to another service |
 //! | `tools` | the mesh beside tools that crash, or whose output is invalid or cut off |
 //! | `three_hosts` | three hosts with Docker Engines, and the state of services |
 //! | `jobs` | services whose tasks end, while nodes vanish |

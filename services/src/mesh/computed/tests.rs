@@ -91,6 +91,8 @@ struct Agent {
     tables: SharedTables,
     listening: Listening,
     computed: Computed,
+    state_dir: tempfile::TempDir,
+    port_owners: PortOwners,
     config: NetworkConfig,
     read: Stamp,
 }
@@ -117,7 +119,9 @@ impl Agent {
 
         let listening = Listening { ports: [(Protocol::Tcp, 5432)].into(), ..Listening::default() };
         let (computed, config, read) = Default::default();
-        let mut agent = Self { tables, listening, computed, config, read };
+        let state_dir = tempfile::tempdir().unwrap();
+        let port_owners = PortOwners::load(state_dir.path());
+        let mut agent = Self { tables, listening, computed, state_dir, port_owners, config, read };
         agent.follow();
         agent
     }
@@ -152,15 +156,17 @@ impl Agent {
             listening: &self.listening,
             machines: BTreeMap::new(),
         };
-        let inputs = own.clone().inputs(&tables);
-        let whole =
-            |computed: &mut Computed| computed.whole(&tables, &inputs, Settings::default(), &OwnAddresses::default());
+        let whole = |computed: &mut Computed, port_owners: &mut PortOwners| {
+            let inputs = own.clone().inputs(&tables, port_owners.decide(&tables, own.me));
+            computed.whole(&tables, &inputs, Settings::default(), &OwnAddresses::default())
+        };
 
-        let updated = self.computed.update(&tables, own, (&self.config, self.read));
+        let updated = self.computed.update(&tables, own.clone(), &mut self.port_owners, (&self.config, self.read));
         let is_updated = updated.is_some();
-        self.config = updated.unwrap_or_else(|| whole(&mut self.computed));
+        self.config = updated.unwrap_or_else(|| whole(&mut self.computed, &mut self.port_owners));
         self.read = tables.stamps.latest;
-        assert_eq!(self.config, whole(&mut Computed::default()));
+        self.port_owners.store();
+        assert_eq!(self.config, whole(&mut Computed::default(), &mut PortOwners::load(self.state_dir.path())));
         is_updated
     }
 
@@ -186,7 +192,9 @@ impl Agent {
             }
             // The endpoint of a user's program.
             4 => self.set(&Endpoint { labels: BTreeMap::new(), ..task(n, number, service, address, Phase::Serving) }),
-            5..20 => self.remove(n, number),
+            // An old task, with a port that another service has now.
+            5 => self.set(&task(n, number, (service.0, service.1, 53), address, Phase::Serving)),
+            6..20 => self.remove(n, number),
             20..25 => self.set(&task(n, number, service, address, Phase::Claimed)),
             25..32 => self.set(&task(n, number, service, address, Phase::Starting)),
             32..39 => self.set(&task(n, number, service, address, Phase::Leaving)),
@@ -220,6 +228,25 @@ fn restart_on_another_node_needs_no_walk_through_all_tables() {
             agent.remove(2, number);
             assert!(agent.follow(), "{service:?}");
         }
+    }
+}
+
+#[test]
+fn port_switches_from_old_tasks_to_its_owner_with_the_first_enabled_task_and_does_not_go_back() {
+    let [web, _, _, _, owner, _] = SERVICES;
+    let mut agent = Agent::new();
+    agent.set(&task(2, 1, (web.0, web.1, owner.2), [10, 210, 2, 2].into(), Phase::Serving));
+    for (phase, expected) in [
+        (Phase::Starting, &["10.210.2.2:80"][..]),
+        (Phase::Serving, &["10.210.3.2:80"]),
+        (Phase::Leaving, &[]),
+        (Phase::Starting, &[]),
+    ] {
+        agent.set(&task(3, 1, owner, [10, 210, 3, 2].into(), phase));
+        agent.follow();
+        let backends = agent.config.published.get(&(Protocol::Tcp, owner.2));
+        let tasks = backends.into_iter().flat_map(|backends| &backends.all).map(ToString::to_string);
+        assert_eq!(Vec::from_iter(tasks), expected);
     }
 }
 

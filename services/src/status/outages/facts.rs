@@ -9,6 +9,7 @@ use gossipd::record::{Availability, NodeId};
 use crate::cluster::ListedTask;
 use crate::model::document::{Document, Spec as _};
 use crate::model::mutants::Mutant;
+use crate::model::net::PublishedPort;
 use crate::model::past::Run;
 use crate::model::service::{Mode, OnFailure, ServiceSpec};
 use crate::model::task::State;
@@ -90,6 +91,8 @@ pub(super) struct Facts<'a> {
     /// When the last task has ended, if the service is complete. 0: no record tells.
     pub(super) complete_unix_ms: Option<u64>,
     pub(super) update: UpdateFacts,
+    /// The published ports that the update removes, and that still lead to old tasks.
+    pub(super) ports_left_open: BTreeSet<PublishedPort>,
     /// The failure that has brought the earlier spec back.
     pub(super) rollback: Option<String>,
 }
@@ -165,6 +168,7 @@ impl Listing {
             done: done.len(),
             complete_unix_ms: is_complete.then(|| latest(self.recorded(document)).map_or(0, |task| task.record.at_ms)),
             update,
+            ports_left_open: self.tables.ports_left_open(document),
             has_no_node,
             rollback: self.rollback(document),
             slots,

@@ -1,6 +1,6 @@
 //! The verdict on a service and on its update, and its rows in `gossipctl status`. Pure. Times are milliseconds on the clock of the judge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::api::{ServiceRow, ServiceState};
 
@@ -8,9 +8,12 @@ use super::Moment;
 use super::facts::{Facts, Place, UpdateFacts};
 use super::slot::{GAP_MS, Slot};
 use crate::cluster::report::TEXT_CHARS_MAX;
+use crate::model::net::PublishedPort;
 use crate::model::problem::printable;
 use crate::model::record::EXIT_ERROR;
 
+/// Ports that one row names, at most.
+const PORTS_NAMED_MAX: usize = 3;
 /// How long an automatic rollback is listed.
 const ROLLBACK_MS: u64 = 86_400_000;
 
@@ -53,6 +56,8 @@ pub(super) struct Watched {
     pub(super) failed_tasks: u64,
     complete_unix_ms: Option<u64>,
     update: Option<Update>,
+    /// See [`Facts::ports_left_open`].
+    ports_left_open: BTreeSet<PublishedPort>,
     /// See [`Facts::rollback`]. It outlasts the record of the failed task.
     rollback: Option<String>,
 }
@@ -64,6 +69,19 @@ fn span(ms: u64) -> String {
         seconds @ 60..7_200 => format!("{} min", seconds / 60),
         seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
         seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// What the row of an update adds for the ports that its old tasks keep open. It precedes the reason, whose end may be cut off.
+fn still_open(ports: &BTreeSet<PublishedPort>) -> String {
+    let named: Vec<_> =
+        ports.iter().take(PORTS_NAMED_MAX).map(|(protocol, port)| format!("{port}/{protocol}")).collect();
+    let named = named.join(", ");
+    match ports.len() {
+        0 => String::new(),
+        1 => format!(", and the removed port {named} is still open on its old tasks"),
+        2..=PORTS_NAMED_MAX => format!(", and the removed ports {named} are still open on its old tasks"),
+        count => format!(", and {count} removed ports are still open on its old tasks ({named}, ...)"),
     }
 }
 
@@ -83,7 +101,7 @@ fn without_template(what: &str) -> String {
 
 impl Watched {
     pub(super) fn take(&mut self, facts: Facts<'_>, moment: Moment) {
-        let Facts { document, slots, has_no_node, done, complete_unix_ms, update, rollback } = facts;
+        let Facts { document, slots, has_no_node, done, complete_unix_ms, update, ports_left_open, rollback } = facts;
         if self.slots.is_empty() || moment.is_first || done > self.done || self.may_serve(moment.before_ms) {
             self.served_ms = moment.now_ms;
         }
@@ -92,6 +110,7 @@ impl Watched {
         }
         self.name.clone_from(&document.name);
         self.has_no_node = has_no_node;
+        self.ports_left_open = ports_left_open;
         (self.version, self.done) = (document.version, done);
         (self.is_exempt, self.is_rollback) = (!document.spec.is_monitored(), document.is_rollback);
         self.slots.retain(|place, _| slots.contains_key(place));
@@ -208,9 +227,10 @@ impl Watched {
         };
         let of_update = self.update_verdict(now_ms, unix_ms).map(|(state, for_ms, reason)| {
             let (time, change) = (span(for_ms), if self.is_rollback { "rollback" } else { "update" });
+            let open = still_open(&self.ports_left_open);
             let what = match state {
-                ServiceState::Paused => format!("its {change} has been paused for {time}: {reason}"),
-                ServiceState::Stuck => format!("its {change} has made no progress for {time}: {reason}"),
+                ServiceState::Paused => format!("its {change} has been paused for {time}{open}: {reason}"),
+                ServiceState::Stuck => format!("its {change} has made no progress for {time}{open}: {reason}"),
                 _ => format!("its update was rolled back {time} ago: {reason}"),
             };
             // A second rollback would bring the failed spec back.
