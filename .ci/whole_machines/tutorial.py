@@ -168,7 +168,8 @@ def follow(machines: list[Machine], source: Path, packages: Path, released: Path
     version = serve_site(source, packages, work)
     on_each(machines, prepare)
     # HTTPS needs a CA. The lab of services/tests/it/guides/https.rs has one.
-    tutorial = commands((source / "docs/tutorial.md").read_text().partition("\n## 5. ")[0])
+    page = (source / "docs/tutorial.md").read_text().partition("\n## 5. ")[0]
+    tutorial = commands(page.replace("sh packages/install.sh", "curl -fsSL $SITE/install.sh | sh -s --"))
     type_in(machines, tutorial)
     upgrade(machines, released, version)
     type_in(machines, [command for command in tutorial if command.line.startswith(("curl -s ", "gossipctl status")) or " get " in command.line])

@@ -1,185 +1,96 @@
-//! The tutorial's last step, with the real Traefik and nginx. Pebble, the test CA of Let's Encrypt, runs beside the client, and both
-//! reach the machines at their public addresses.
+//! The tutorial's HTTPS with the real Traefik and nginx: with the DNS challenge on each manager, and with the HTTP challenge on one.
+//! The `drill` has reboots and lost machines.
 
-use std::fs;
-use std::path::PathBuf;
-use std::thread;
-
-use serde_json::json;
-
-use super::story::run;
+use super::internet::{ALL, CLIENT, Internet, NAME, ORDERS_MAX, TOOLS};
+use super::story::{Terminal as _, block, run};
+use super::visitors::Visitors;
 use super::{follow, on_empty_machines, reboot, tutorial_step};
-use crate::cluster::{Cluster, Running, wait_for};
-use crate::engine::pack;
+use crate::cluster::wait_for;
 use crate::machines::Machine;
 
-const NAME: &str = "shop.example.com";
-const PUBLIC_CA: &str = "https://acme-v02.api.letsencrypt.org/directory";
-/// The public address of the client, and of the CA.
-const CLIENT: &str = "198.51.100.9";
-const PAGE: &str = "Welcome to nginx!";
+const DEPLOY: &str = "docker stack deploy -c shop.yaml -c https.yaml shop";
 
-/// Unlike busybox, nginx keeps connections open. So Traefik has idle connections to each task that an update stops.
-const NGINX_CONF: &str = r#"
-daemon off; user root; pid /nginx.pid; error_log stderr;
-events {}
-http {
-  access_log off;
-  server {
-    listen 80;
-    location / { return 200 "Welcome to nginx!\n"; }
-    location /client { return 200 "$http_x_real_ip $http_x_forwarded_for"; }
-  }
-}"#;
-
-/// What is outside of the cluster: DNS, the CA, and a client that trusts only this CA.
-struct Internet<'a> {
-    cluster: &'a Cluster,
-    dir: PathBuf,
-    _pebble: Running,
-}
-
-impl<'a> Internet<'a> {
-    fn start(cluster: &'a Cluster) -> Self {
-        let dir = cluster.hosts[0].dir.with_file_name("internet");
-        fs::create_dir(&dir).unwrap();
-        let config = json!({ "pebble": {
-            "listenAddress": format!("{CLIENT}:14000"), "managementListenAddress": format!("{CLIENT}:15000"),
-            "certificate": dir.join("api.pem"), "privateKey": dir.join("api.key"), "httpPort": 80, "tlsPort": 443,
-        }});
-        fs::write(dir.join("pebble.json"), config.to_string()).unwrap();
-        let prepare = format!(
-            "cd {}; touch hosts; mount --bind hosts /etc/hosts
-             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=pebble -addext subjectAltName=IP:{CLIENT} -keyout api.key -out api.pem",
-            dir.display()
-        );
-        cluster.client.sh(&prepare).unwrap();
-
-        // By default, Pebble delays checks, refuses requests and skips checks at random.
-        let variables = [("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")];
-        let variables = variables.map(|(name, value)| (name, value.to_owned()));
-        let words = ["pebble", "-config", &dir.join("pebble.json").display().to_string()];
-        let pebble = Running::start(&cluster.client, &dir.join("pebble.log"), &words, &variables);
-
-        let internet = Self { cluster, dir, _pebble: pebble };
-        let get_root = format!("curl -fsS --cacert api.pem -o root.pem https://{CLIENT}:15000/roots/0");
-        wait_for("the CA", || internet.sh(&get_root));
-        internet
-    }
-
-    fn sh(&self, script: &str) -> Result<String, String> {
-        self.cluster.client.sh(&format!("cd {}; export no_proxy='*'\n{script}", self.dir.display()))
-    }
-
-    /// Gives the name the public addresses of these machines.
-    fn point_dns_at(&self, machines: &[Machine<'_>]) {
-        let records = machines.iter().map(|machine| format!("{} {NAME}\n", public_address(machine)));
-        fs::write(self.dir.join("hosts"), records.collect::<String>()).unwrap();
-    }
-
-    /// Requests a URL from one machine.
-    fn curl(&self, machine: &Machine<'_>, arguments: &str) -> Result<String, String> {
-        let only_this_ca = "--cacert root.pem --capath /nonexistent";
-        self.sh(&format!("curl -fsS -m 20 {only_this_ca} --connect-to ::{}: {arguments}", public_address(machine)))
-    }
-
-    fn page(&self, machine: &Machine<'_>) -> Result<(), String> {
-        let text = self.curl(machine, &format!("https://{NAME}/"))?;
-        if text.contains(PAGE) { Ok(()) } else { Err(text) }
-    }
-
-    /// Waits until each machine serves the page. Returns the serial number of the certificate.
-    fn wait_for_page(&self, machines: &[Machine<'_>]) -> String {
-        for machine in machines {
-            wait_for("the page", || self.page(machine));
+/// Runs a test after the first three steps of the tutorial.
+fn with_shop(test: impl FnOnce(&Internet<'_>, &mut [Machine<'_>])) {
+    on_empty_machines(&TOOLS, |cluster, machines| {
+        let internet = Internet::start(&cluster.client, &cluster.hosts[0].dir.with_file_name("internet"));
+        for machine in &*machines {
+            machine.host.run(&internet.connect_script()).unwrap();
         }
-        let connect = format!("openssl s_client -connect {}:443 -servername {NAME}", public_address(&machines[0]));
-        self.sh(&format!("{connect} | openssl x509 -noout -serial")).unwrap()
-    }
-}
-
-fn public_address(machine: &Machine<'_>) -> String {
-    format!("198.51.100.{}", machine.host.number)
-}
-
-/// Gives the machines the images `traefik:v3` and `nginx`, the name, and trust in the CA.
-fn prepare(internet: &Internet<'_>, machines: &[Machine<'_>]) {
-    let files = "mkdir -p traefik/etc/ssl/certs nginx/etc nginx/var/lib/nginx
-        cp api.pem traefik/etc/ssl/certs/ca-certificates.crt; cp -L \"$(command -v traefik)\" traefik
-        echo root:x:0:0::/: >nginx/etc/passwd; echo root:x:0: >nginx/etc/group";
-    internet.sh(files).unwrap();
-    fs::write(internet.dir.join("nginx/nginx.conf"), NGINX_CONF).unwrap();
-    let nginx = pack("/usr/sbin/nginx".as_ref(), &internet.dir.join("nginx"));
-    // Traefik needs the dynamic loader, which `ldd` lists only for a program with libraries.
-    let traefik = pack("/bin/true".as_ref(), &internet.dir.join("traefik"));
-
-    let dir = internet.dir.display();
-    for machine in machines {
-        let entry = r#"-c 'ENTRYPOINT ["/traefik", "--global.checknewversion=false"]'"#;
-        machine.engine.run(&format!("import {entry} {traefik} traefik:v3"));
-
-        // The official image has this stop signal, after which nginx finishes its requests. `import` cannot set it.
-        let command = r#"-c 'CMD ["/usr/sbin/nginx", "-c", "/nginx.conf"]'"#;
-        let image = machine.engine.run(&format!("import {command} {nginx}"));
-        let container = machine.engine.run(&format!("create --stop-signal SIGQUIT {image}"));
-        machine.engine.run(&format!("commit {container} nginx"));
-        machine.engine.run(&format!("rm {container}"));
-
-        let system =
-            format!("mount --bind {dir}/hosts /etc/hosts; cp {dir}/root.pem /etc/ssl/certs/ca-certificates.crt");
-        run(machine.host, &system).unwrap();
-    }
-}
-
-fn machine_of_traefik(machines: &[Machine<'_>]) -> usize {
-    machines.iter().position(|machine| !machine.containers("shop_traefik").is_empty()).unwrap()
-}
-
-fn web_containers(machines: &[Machine<'_>]) -> Vec<String> {
-    machines.iter().flat_map(|machine| machine.containers("shop_web")).collect()
-}
-
-fn assert_update_fails_no_request(internet: &Internet<'_>, machines: &[Machine<'_>], command: &str) {
-    let before = web_containers(machines);
-    let host = machines[0].host;
-    thread::scope(|scope| {
-        let update = scope.spawn(|| run(host, command));
-        let mut requests = 0;
-        for machine in machines.iter().cycle().take_while(|_| !update.is_finished()) {
-            // Traefik opens further connections only for requests that come at once.
-            let pages = internet.curl(machine, &format!("--fail-early --parallel 'https://{NAME}/?[1-8]'")).unwrap();
-            assert_eq!(pages.matches(PAGE).count(), 8, "{pages}");
-            requests += 8;
-        }
-        update.join().unwrap().unwrap();
-        println!("{requests} requests during the update");
-        assert!(requests > 0);
-    });
-    wait_for("the end of the old tasks", || {
-        internet.page(&machines[0]).unwrap();
-        let after = web_containers(machines);
-        if after.iter().any(|id| before.contains(id)) { Err(after.join(" ")) } else { Ok(()) }
-    });
-}
-
-#[test]
-fn client_gets_the_page_over_https_through_updates_a_reboot_and_the_loss_of_a_machine() {
-    let tools = ["traefik version", "pebble -h", "openssl version", "/usr/sbin/nginx -v"];
-    on_empty_machines(&tools, |cluster, machines| {
-        let internet = Internet::start(cluster);
-        internet.point_dns_at(machines);
-        prepare(&internet, machines);
         for number in 1..=3 {
             follow(&tutorial_step(number), machines);
         }
+        test(&internet, machines);
+    });
+}
 
-        let step = tutorial_step(5).replace(PUBLIC_CA, &format!("https://{CLIENT}:14000/dir"));
-        assert!(!step.contains("letsencrypt.org"));
-        let (deploy, rest) = step.split_once("**No request fails").unwrap();
-        follow(deploy, machines);
-        let certificate = internet.wait_for_page(machines);
+/// The command in the prose of a page that contains these words.
+fn quoted<'a>(page: &'a str, words: &str) -> &'a str {
+    let mut spans = page.split("```").step_by(2).flat_map(|prose| prose.split('`').skip(1).step_by(2));
+    spans.find(|span| span.contains(words)).unwrap()
+}
 
-        for machine in &*machines {
+/// Applies a diff without context. Added lines follow the last removed line.
+fn patched(file: &str, diff: &str) -> String {
+    let mut changes = diff.lines().peekable();
+    let mut lines = Vec::new();
+    for line in file.lines() {
+        if changes.next_if(|change| change.strip_prefix('-') == Some(line)).is_none() {
+            lines.push(line);
+        }
+        while let Some(added) = changes.next_if(|change| change.starts_with('+')) {
+            lines.push(&added[1..]);
+        }
+    }
+    assert_eq!(changes.next(), None, "the file lacks this line");
+    lines.join("\n")
+}
+
+fn containers(machines: &[Machine<'_>], service: &str) -> Vec<String> {
+    machines.iter().flat_map(|machine| machine.containers(service)).collect()
+}
+
+fn wait_for_traefiks(machine: &Machine<'_>, count: usize) {
+    wait_for("the containers of Traefik", || {
+        let running = machine.containers("shop_traefik");
+        if running.len() == count { Ok(()) } else { Err(running.join(" ")) }
+    });
+}
+
+fn assert_no_request_fails(internet: &Internet<'_>, event: impl FnOnce()) {
+    let visitors = Visitors::start(internet);
+    event();
+    let requests = visitors.finish();
+    let failed: Vec<_> = requests.iter().filter(|request| request.error.is_some()).collect();
+    assert!(!requests.is_empty() && failed.is_empty(), "of {}: {failed:#?}", requests.len());
+}
+
+/// The DNS API refuses `swarm3` at first.
+fn deploy_with_one_failed_order(internet: &Internet<'_>, machines: &mut [Machine<'_>], page: &str) {
+    internet.providers.state().refused = Some(3);
+    let (secret_and_file, _) = page.split_once("**Deploy both files").unwrap();
+    let impatient = secret_and_file.replace("start_period: 15m", "start_period: 30s");
+    follow(&impatient, machines);
+    run(machines[0].host, DEPLOY).unwrap();
+
+    internet.wait_for_page(&ALL);
+    wait_for("the refusal", || if internet.providers.state().refusals > 0 { Ok(()) } else { Err(String::new()) });
+    for _ in 0..20 {
+        internet.page(3).unwrap();
+    }
+
+    internet.providers.state().refused = None;
+    machines[2].wait_for_text(&format!("{} ps", machines[2].swarm.command()), "(healthy)");
+}
+
+#[test]
+fn each_manager_serves_https_once_it_has_a_certificate_and_updates_fail_no_request() {
+    with_shop(|internet, machines| {
+        let step = Internet::tutorial_step(5);
+        deploy_with_one_failed_order(internet, machines, &step);
+        let orders = internet.orders();
+
+        for machine in ALL {
             let claims = "-H 'X-Real-Ip: 192.0.2.1' -H 'X-Forwarded-For: 192.0.2.1'";
             let seen = internet.curl(machine, &format!("{claims} https://{NAME}/client"));
             assert_eq!(seen, Ok(format!("{CLIENT} {CLIENT}")));
@@ -187,22 +98,76 @@ fn client_gets_the_page_over_https_through_updates_a_reboot_and_the_loss_of_a_ma
             assert_eq!(redirect, Ok(format!("https://{NAME}/")));
         }
 
-        let update = rest.lines().find_map(|line| line.strip_prefix("root@swarm1:~# ")).unwrap();
-        assert_update_fails_no_request(&internet, machines, update);
+        let (_, rest) = step.split_once("**Deploy both files").unwrap();
+        let (deploy, updates) = rest.split_once("**No request fails").unwrap();
+        follow(deploy, machines);
+        let old = [containers(machines, "shop_web"), containers(machines, "shop_traefik")].concat();
+        assert_no_request_fails(internet, || {
+            follow(updates, machines);
+            wait_for("the old tasks to stop", || {
+                let now = [containers(machines, "shop_web"), containers(machines, "shop_traefik")].concat();
+                if now.iter().any(|id| old.contains(id)) { Err(now.join(" ")) } else { Ok(()) }
+            });
+        });
 
-        run(machines[0].host, "docker service update --quiet --force shop_traefik").unwrap();
-        assert_eq!(internet.wait_for_page(machines), certificate, "after an update of Traefik");
-        let home = machine_of_traefik(machines);
+        assert_no_request_fails(internet, || {
+            run(machines[0].host, "docker node update --availability drain swarm3").unwrap();
+            wait_for_traefiks(&machines[2], 0);
+        });
+        assert_eq!(internet.orders(), orders, "the certificates stay in their volumes");
+
+        // Without the label, the task stays on a drained node.
+        let without_label = "docker service update --quiet --label-rm gossipd.volumes shop_traefik";
+        run(machines[0].host, &format!("{without_label}; docker node update --availability drain swarm2")).unwrap();
+        machines[1].wait_for_no_text(&format!("{} ps", machines[1].swarm.command()), "shop_web");
+        assert_eq!(machines[1].containers("shop_traefik").len(), 1);
+        run(machines[0].host, "docker service update --detach --label-add gossipd.volumes=cache shop_traefik").unwrap();
+        wait_for_traefiks(&machines[1], 0);
+
+        run(machines[0].host, "docker stack deploy -c shop.yaml shop").unwrap();
+        wait_for("the route to disappear", || match internet.page(1) {
+            Err(error) if error.contains("error: 404") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    });
+}
+
+#[test]
+fn single_traefik_orders_again_when_forced_and_needs_an_operator_after_the_loss_of_its_machine() {
+    with_shop(|internet, machines| {
+        let step = Internet::tutorial_step(5);
+        let (with_dns_api, variant) = step.split_once("### Without a DNS API").unwrap();
+        let file = patched(block(with_dns_api, "yaml"), block(variant, "diff"));
+
+        internet.providers.state().site.clear();
+        run(machines[0].host, &format!("cat >https.yaml <<'end'\n{file}\nend\n{DEPLOY}")).unwrap();
+        let logs = format!("{} service logs shop_traefik", machines[0].swarm.command());
+        machines[0].wait_for_text(&logs, "Unable to obtain ACME certificate");
+        internet.providers.state().site = ALL.to_vec();
+        run(machines[0].host, quoted(variant, "--force")).unwrap();
+        internet.wait_for_page(&ALL);
+        assert!(internet.orders() <= ORDERS_MAX, "{} orders", internet.orders());
+
+        let certificate = internet.certificate(1);
+        let home = machines.iter().position(|machine| !machine.containers("shop_traefik").is_empty()).unwrap();
         reboot(&mut machines[home]);
-        assert_eq!(internet.wait_for_page(machines), certificate, "after a reboot");
+        internet.wait_for_page(&ALL);
+        assert_eq!(internet.certificate(1), certificate, "after a reboot");
 
         machines.swap(0, home);
         let (lost, others) = machines.split_first_mut().unwrap();
+        let survivors: Vec<_> = others.iter().map(|machine| machine.host.number).collect();
         lost.power_off();
         others[0].wait_for_text("gossipctl status", &format!("shop_traefik.1 waits for {}", lost.name()));
-        internet.point_dns_at(others);
-        let forget = rest.split('`').find(|quoted| quoted.contains("volume forget")).unwrap();
-        run(others[0].host, &forget.replace("MACHINE", &lost.name())).unwrap();
-        assert_ne!(internet.wait_for_page(others), certificate);
+        internet.providers.state().site.clone_from(&survivors);
+        run(others[0].host, &quoted(variant, "volume forget").replace("MACHINE", &lost.name())).unwrap();
+        internet.wait_for_page(&survivors);
+        assert_ne!(internet.certificate(survivors[0]), certificate);
+
+        // The page's way from this setup to a Traefik on each manager.
+        lost.boot();
+        machines.swap(0, home);
+        run(machines[0].host, quoted(variant, "service rm")).unwrap();
+        follow(with_dns_api.split_once("**No request fails").unwrap().0, machines);
     });
 }

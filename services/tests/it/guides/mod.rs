@@ -1,9 +1,13 @@
 //! The commands of the tutorial and of the guides' stories print what their pages show.
 //!
-//! The test starts the daemons in place of systemd, and small images stand in for those of a registry. `.ci/machines --tutorial` has whole machines.
+//! The test starts the daemons in place of systemd, and small images stand in for those of a registry. The `drill` has systemd and the real packages, and
+//! `.ci/machines --tutorial` has whole machines.
 
 mod https;
+mod internet;
+mod providers;
 mod story;
+mod visitors;
 
 use std::fs;
 use std::path::Path;
@@ -100,12 +104,11 @@ fn follow(page: &str, machines: &mut [Machine<'_>]) {
             Step::File(script) => _ = run(machines[0].host, &script).unwrap(),
             Step::Command(command) if command.line == "reboot" => reboot(&mut machines[command.host]),
             Step::Command(mut command) if command.line.contains("install.sh") => {
-                // The script prints the token at a terminal only. The programs are not on the path until it has installed them.
-                let line = command.line.replace("GDTKN-1-…", &token);
-                command.line = format!("PATH=${{PATH#*:}} SITE={SITE} script -qec '{line}' /dev/null");
-                let output = command.type_once(machines[command.host].host);
-                token =
-                    output.split_whitespace().find(|word| word.starts_with("GDTKN-1-")).map_or(token, str::to_owned);
+                // The manual of a release installs from its site. The programs are not on the path until they are installed.
+                let from_site = format!("PATH=${{PATH#*:}}; curl -fsSL {SITE}/install.sh | sh -s --");
+                command.line = command.line.replace("sh packages/install.sh", &from_site);
+                let host = machines[command.host].host;
+                command.install(host, &mut token);
             }
             Step::Command(command) => command.type_in(machines[command.host].host),
         }

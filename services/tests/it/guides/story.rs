@@ -60,8 +60,13 @@ pub(super) fn steps(page: &str) -> Vec<Step> {
             _ => steps.extend(part.split("<!-- event: swarm").skip(1).map(event)),
         }
     }
-    assert!(steps.iter().any(|step| matches!(step, Step::Command(command) if !command.shown.is_empty())));
+    assert!(steps.iter().any(|step| matches!(step, Step::Command(_))), "no command in: {page}");
     steps
+}
+
+/// The first block of code in this language.
+pub(super) fn block<'a>(page: &'a str, language: &str) -> &'a str {
+    page.split("```").find_map(|part| part.strip_prefix(language)?.strip_prefix('\n')).unwrap()
 }
 
 /// A line without what differs between runs: the widths of columns, the slot of a task, and which of the first two nodes runs it.
@@ -87,6 +92,18 @@ pub(super) fn run(host: &Host, script: &str) -> Result<String, String> {
     host.namespace.sh(&format!("cd {dir}; env -i HOME={dir} PATH={programs}:\"$PATH\" timeout 180 sh -e typed 2>&1"))
 }
 
+/// A root shell on a machine.
+pub(super) trait Terminal {
+    /// Runs a script in the home folder, and returns all that it prints. `Err`: the script has failed.
+    fn run(&self, script: &str) -> Result<String, String>;
+}
+
+impl Terminal for Host {
+    fn run(&self, script: &str) -> Result<String, String> {
+        run(self, script)
+    }
+}
+
 impl Command {
     /// Each line of the page needs a printed line of its own.
     fn compare(&self, output: &str) -> Result<(), String> {
@@ -99,18 +116,29 @@ impl Command {
     }
 
     /// The command has to succeed at once. Returns its output.
-    pub(super) fn type_once(&self, host: &Host) -> String {
-        let result = run(host, &self.line).and_then(|output| self.compare(&output).map(|()| output));
+    fn type_once(&self, terminal: &impl Terminal) -> String {
+        let result = terminal.run(&self.line).and_then(|output| self.compare(&output).map(|()| output));
         result.unwrap_or_else(|error| panic!("{}: {error}", self.line))
     }
 
+    /// Types a line with `install.sh`. `token`: the join token, which the first such line prints, and the later lines use.
+    pub(super) fn install(mut self, terminal: &impl Terminal, token: &mut String) {
+        // The script prints the token at a terminal only.
+        let line = self.line.replace("GDTKN-1-…", token);
+        self.line = format!("script -qec '{line}' /dev/null");
+        let output = self.type_once(terminal);
+        if let Some(printed) = output.split_whitespace().find(|word| word.starts_with("GDTKN-1-")) {
+            printed.clone_into(token);
+        }
+    }
+
     /// A command with output is repeated until the cluster has caught up, as a reader would repeat it.
-    pub(super) fn type_in(&self, host: &Host) {
+    pub(super) fn type_in(&self, terminal: &impl Terminal) {
         if self.shown.is_empty() {
-            return drop(self.type_once(host));
+            return drop(self.type_once(terminal));
         }
         wait_for(&self.line, || {
-            let (Ok(output) | Err(output)) = run(host, &self.line);
+            let (Ok(output) | Err(output)) = terminal.run(&self.line);
             self.compare(&output).inspect_err(|_| sleep(Duration::from_millis(200)))
         });
     }
