@@ -39,7 +39,7 @@
 //! | `settings` | the options of `docker swarm update`, autolock, generic resources |
 //! | `silence` | findings about an agent that hangs, and about the address pool |
 //! | `watching` | why a slot waits, metrics, the log |
-//! | `guides` | the commands and the output of the tutorial and of the guides' stories |
+//! | `guides` | the commands and the output of the tutorial and of the guides' stories; the drill |
 //! | `documents` | the manual's tables of options |
 //! | `released` | options and tables of released versions |
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]

@@ -3,6 +3,7 @@
 //! The test starts the daemons in place of systemd, and small images stand in for those of a registry. The `drill` has systemd and the real packages, and
 //! `.ci/machines --tutorial` has whole machines.
 
+mod drill;
 mod https;
 mod internet;
 mod providers;
