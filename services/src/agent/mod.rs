@@ -1,5 +1,6 @@
 //! `gossipctl service agent`: starts the parts of the agent, and wires them.
 
+mod engine_stop;
 pub(crate) mod shutdown;
 mod watchdog;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 use anyhow::Result;
 use gossipd::client::Client;
 use gossipd_core::open_files;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -102,6 +104,8 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
 
 /// Runs the parts of the agent. It ends when one of them does.
 async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
+    // First, and also without an engine: until then, the signal would kill the agent.
+    let engine_stops = signal(SignalKind::user_defined1())?;
     tokio::spawn(watchdog::notify());
     let (tables, judge) = (SharedTables::new(), Judge::default());
     tokio::spawn(judge.clone().follow(tables.clone()));
@@ -158,6 +162,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         never = runner::run(access, &state_dir) => match never {},
         never = hidden_names::keep_hidden(&client, &docker, &tables) => match never {},
         never = watcher::follow(&docker) => match never {},
+        never = engine_stop::follow(engine_stops, &docker, &api.local) => match never {},
         never = until_end => match never {},
         never = events::record(api.clone()) => match never {},
         never = api.attached.keep_endpoints(pools) => match never {},

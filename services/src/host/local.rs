@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use gossipd::api::VolumeTrouble;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::addresses::OwnAddresses;
@@ -15,6 +16,8 @@ use super::holds::Holds;
 pub(crate) struct Local {
     pub(crate) addresses: OwnAddresses,
     pub(crate) holds: Holds,
+    /// Tells the runner that the Docker Engine is about to stop, and the tasks with it.
+    pub(crate) engine_stops: Arc<Notify>,
     /// The virtual addresses to which containers can connect. None: those of the last process.
     in_force: watch::Sender<Option<BTreeSet<Ipv4Addr>>>,
     leaves_until: watch::Sender<Option<Instant>>,

@@ -14,6 +14,7 @@
 //! | `answers` | filters, logs and errors as programs for Docker expect them; the manual's recipe for old images |
 //! | `rolling` | services while they are updated, scaled and moved |
 //! | `encryption` | overlay networks that want encryption |
+//! | `engine_stop` | tasks leave the mesh before their engine stops |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
 //! | `host` | names and the engine beside what a machine has: a name server, a firewall, settings of the engine, systemd |
 //! | `host_ports` | services that want the same port of a node, through an upgrade; a port that moves to another service |
@@ -57,6 +58,7 @@ mod docker;
 mod documents;
 mod encryption;
 mod ends;
+mod engine_stop;
 mod etcd;
 mod faults;
 mod guides;

@@ -130,6 +130,7 @@ pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
     let engine = Arc::clone(&access.engine);
     let mut changes = access.tables.changes();
     let mut holds = access.local.holds.changes();
+    let engine_stops = Arc::clone(&access.local.engine_stops);
     let (results, mut done) = mpsc::channel(RESULTS_MAX);
     let mut runner = Runner::new(access, state_dir, results);
     let mut poll_due = Instant::now();
@@ -141,6 +142,7 @@ pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
         tokio::select! {
             // Each branch leads to a pass, so their order delays nothing. It makes the simulation deterministic.
             biased;
+            () = engine_stops.notified() => runner.own.withdraw_serving().await,
             Some(done) = done.recv() => runner.finished(done).await,
             () = engine.happened().tasks.notified() => runner.containers.set_old(),
             () = engine.happened().volumes.notified() => runner.volumes.set_old(),

@@ -37,6 +37,8 @@ use crate::tasks::exit::Exit;
 const HOSTNAME_BYTES_MAX: usize = 64;
 /// How long an action has to wait until the record of its task says why. Most delays end with the next pass.
 const DELAY_GRACE: Duration = Duration::from_secs(5);
+/// How long a task stays out of the mesh after the announcement that its engine stops. A task that still runs by then returns.
+const WITHDRAWAL: Duration = Duration::from_secs(15);
 
 /// A task of this node.
 #[derive(Debug, Clone)]
@@ -59,6 +61,8 @@ pub(super) struct OwnTask {
     pub(super) cancelled: Arc<Notify>,
     /// gossipd has not got its last state.
     is_unpublished: bool,
+    /// Until then it takes no traffic, although it has an address. See [`OwnTasks::withdraw_serving`].
+    withdrawn_until: Option<Instant>,
     /// Since when the planner delays its start or its update.
     delayed_since: Option<Instant>,
     /// When this process has changed it last.
@@ -91,6 +95,7 @@ impl OwnTask {
             ports: Vec::new(),
             cancelled,
             is_unpublished: false,
+            withdrawn_until: None,
             delayed_since: None,
             changed,
         }
@@ -553,14 +558,30 @@ impl OwnTasks {
     /// Writes a task as an endpoint.
     pub(super) async fn publish(&mut self, id: &str) -> Result<()> {
         let Some(own) = self.tasks.get(id) else { return Ok(()) };
-        let is_enabled = own.address.is_some() && own.record.state == State::Running;
-        let done = self.container(id).publish(own.address, is_enabled, own.ports.clone(), None).await;
+        let address = own.address.filter(|_| own.withdrawn_until.is_none());
+        let is_enabled = address.is_some() && own.record.state == State::Running;
+        let done = self.container(id).publish(address, is_enabled, own.ports.clone(), None).await;
         self.change(id, |own| own.is_unpublished = done.is_err());
         done.map(drop)
     }
 
+    /// Takes the running tasks out of the mesh and of the names, as their engine is about to stop them. They keep their slots.
+    pub(super) async fn withdraw_serving(&mut self) {
+        for id in self.idle(|own| own.record.state == State::Running && own.address.is_some()) {
+            self.change(&id, |own| own.withdrawn_until = Some(Instant::now() + WITHDRAWAL));
+            // The next poll tries again.
+            let _ = self.publish(&id).await;
+        }
+    }
+
     /// Writes the endpoints that gossipd has not taken before, and removes those that it has kept: they would hold their slots for ever.
     pub(super) async fn publish_rest(&mut self) -> Result<()> {
+        for id in self.idle(|own| own.withdrawn_until.is_some_and(|until| until <= Instant::now())) {
+            self.change(&id, |own| {
+                own.withdrawn_until = None;
+                own.is_unpublished = true;
+            });
+        }
         for id in self.idle(|own| own.is_unpublished) {
             self.publish(&id).await?;
         }
