@@ -12,7 +12,7 @@ use utoipa::openapi::{Components, Content, KnownFormat, OpenApi, Ref, RefOr, Req
 const LEFT_OUT: [&str; 1] = ["candidates"];
 /// Fields that a reply has gained since its first release: schema, field, and the first version that sends it. They are not required, so that a
 /// generated client also reads the replies of older daemons.
-const ADDED: [(&str, &str, &str); 12] = [
+const ADDED: [(&str, &str, &str); 14] = [
     ("ClusterStatus", "protocol", "0.2.0"),
     ("ClusterStatus", "upgrade", "0.2.0"),
     ("Member", "protocol", "0.2.0"),
@@ -25,6 +25,8 @@ const ADDED: [(&str, &str, &str); 12] = [
     ("AttachResponse", "complete", "0.8.0"),
     ("ServicesStatus", "gone", "0.9.0"),
     ("ServicesStatus", "registered", "0.9.0"),
+    ("ServicesStatus", "containers", "0.10.0"),
+    ("ServicesStatus", "not_back", "0.10.0"),
 ];
 /// Replies that leave out each field without a value. Their types say which fields are required.
 const SPARSE: [&str; 1] = ["HistoryEntry"];

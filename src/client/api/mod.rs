@@ -55,8 +55,8 @@ pub use self::network::{
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::publish::check_publish_agents;
 pub use self::services::{
-    GoneService, RegisteredService, RegisteredState, ServiceRow, ServiceState, ServicesReport, ServicesStatus,
-    VolumeTrouble, VolumesStatus,
+    ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, ServiceRow,
+    ServiceState, ServicesReport, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
 };
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{

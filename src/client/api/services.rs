@@ -37,28 +37,35 @@ pub struct ServicesReport {
     pub not_judged: usize,
     /// The other services, the worst first. A service can have a row about its tasks, and a row about its update.
     pub rows: Vec<ServiceRow>,
-    /// Registered services whose last endpoint has ended while it was in use, within the last day. The latest comes first.
+    /// Registered services whose last endpoint has ended unexpectedly, within the last day. The latest comes first.
     #[serde(default)]
     pub gone: Vec<GoneService>,
+    /// Registered services that a reboot stopped, and that are still missing a minute after their node returned. Five minutes after the
+    /// shutdown, they move to `gone`.
+    #[serde(default)]
+    pub not_back: Vec<GoneService>,
     /// All other registered services, by name. `null`: this node is isolated, has not synced, or is in no cluster.
     #[serde(default)]
     pub registered: Option<Vec<RegisteredService>>,
+    /// All services of containers, by name. `null`: this node cannot judge them, or its daemon or services agent is older than 0.10.0.
+    #[serde(default)]
+    pub containers: Option<Vec<ContainerService>>,
 }
 
 impl From<ServicesStatus> for ServicesReport {
     fn from(ServicesStatus { unknown, as_wanted, exempt, not_judged, rows }: ServicesStatus) -> Self {
-        Self { unknown, as_wanted, exempt, not_judged, rows, gone: Vec::new(), registered: None }
+        Self { unknown, as_wanted, exempt, not_judged, rows, ..Self::default() }
     }
 }
 
 impl From<ServicesReport> for ServicesStatus {
     fn from(report: ServicesReport) -> Self {
-        let ServicesReport { unknown, as_wanted, exempt, not_judged, rows, gone: _, registered: _ } = report;
+        let ServicesReport { unknown, as_wanted, exempt, not_judged, rows, .. } = report;
         Self { unknown, as_wanted, exempt, not_judged, rows }
     }
 }
 
-/// A registered service whose last endpoint has ended, though it was neither disabled nor drained.
+/// A registered service whose last endpoint has ended unexpectedly, or has not come back after a reboot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -137,6 +144,101 @@ pub enum RegisteredState {
     /// A state that this version does not know, from a newer daemon.
     #[serde(other)]
     Other,
+}
+
+/// A service of containers, as the services agent of this manager judges it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ContainerService {
+    /// Name of the service.
+    pub name: String,
+    /// The state of its tasks, as in the metric `gossipd_services_state`.
+    pub state: ContainerState,
+    /// Number of slots whose task has run for 10 s, and can take traffic.
+    pub serving: usize,
+    /// Number of slots that should have such a task.
+    pub wanted: usize,
+    /// A task has been up for a minute, the last run exited with status 0 as it should, or the service needs no task.
+    pub is_stable: bool,
+    /// Set from the third early failure of every replica until the service is stable or exempt.
+    pub crash_loop: Option<CrashLoop>,
+    /// Set while a slot waits for a node that is down.
+    pub waiting: Option<WaitingSlots>,
+}
+
+impl ContainerService {
+    /// A service with these fields that neither crashes nor waits.
+    pub const fn new(name: String, state: ContainerState, serving: usize, wanted: usize, is_stable: bool) -> Self {
+        Self { name, state, serving, wanted, is_stable, crash_loop: None, waiting: None }
+    }
+}
+
+/// The state of the tasks of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub enum ContainerState {
+    /// No slot has been unserved for a minute, and no task keeps failing.
+    AsWanted,
+    /// It has a row with the state `short`.
+    Short,
+    /// It has a row with the state `down`.
+    Down,
+    /// It has a row with the state `complete`.
+    Complete,
+    /// A label exempts it.
+    Exempt,
+    /// This manager has not watched it for long enough, or cannot read its spec.
+    Unknown,
+    /// A state that this version does not know, from a newer agent.
+    #[serde(other)]
+    Other,
+}
+
+/// Every replica of a service has failed three times in a row, each time within a minute of its start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct CrashLoop {
+    /// Time since the first of these failures, in seconds.
+    pub for_s: u64,
+    /// What has happened, with the last error.
+    pub what: String,
+    /// What to do next.
+    pub remedy: String,
+}
+
+impl CrashLoop {
+    /// A crash loop with these fields.
+    pub const fn new(for_s: u64, what: String, remedy: String) -> Self {
+        Self { for_s, what, remedy }
+    }
+}
+
+/// Slots that no live node can take, for example because of a volume or a constraint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct WaitingSlots {
+    /// The nodes that they wait for. All are down.
+    pub nodes: Vec<NodeId>,
+    /// No other replica takes traffic, so the service becomes `down` unless a node returns.
+    pub is_outage: bool,
+    /// How long they have been unserved, in seconds, as far as this node knows.
+    pub for_s: u64,
+    /// What has happened.
+    pub what: String,
+    /// What to do next.
+    pub remedy: String,
+}
+
+impl WaitingSlots {
+    /// Slots with these fields.
+    pub const fn new(nodes: Vec<NodeId>, is_outage: bool, for_s: u64, what: String, remedy: String) -> Self {
+        Self { nodes, is_outage, for_s, what, remedy }
+    }
 }
 
 /// Response of `GET /v1/status/volumes`: all that the finding `volume-trouble` is about. The finding has room for the first four.
