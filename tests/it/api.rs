@@ -375,7 +375,7 @@ fn every_declared_metric_is_served() {
     nodes[0].ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
     assert_eq!(nodes[0].post("/v1/endpoints/web/fail?reason=refused", "").status, 200);
     nodes[0].ctl(&["endpoint", "add", "queue", "--port", "81"]).ok();
-    nodes[0].ctl(&["endpoint", "rm", "queue"]).ok();
+    assert_eq!(nodes[0].post("/v1/endpoints/queue/remove", "").status, 200);
     let response = nodes[0].get("/metrics");
     assert_eq!((response.status, response.header("content-type")), (200, Some("text/plain; version=0.0.4")));
     for metric in metrics::ALL {

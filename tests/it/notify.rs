@@ -136,7 +136,7 @@ fn wait_for_entry(file: &Path, section: &str, name: &str) -> Vec<Value> {
 
 fn end_service(node: &Node, name: &str) {
     node.ctl(&["endpoint", "add", "--port", "80", "--task", "doomed", "--wait", name]).ok();
-    node.ctl(&["endpoint", "rm", "--wait", "doomed"]).ok();
+    assert_eq!(node.post("/v1/endpoints/doomed/remove?wait=10s", "").status, 200);
 }
 
 fn one_node() -> Node {

@@ -142,7 +142,7 @@ fn page_names_a_service_that_is_drained_gone_or_on_a_node_that_is_down() {
     page.click("Drain");
     shows(&mut page, "Service mail is drained[^]*because of the drain of d");
 
-    nodes[1].ctl(&["endpoint", "rm", "queue"]).ok();
+    assert_eq!(nodes[1].post("/v1/endpoints/queue/remove", "").status, 200);
     shows(&mut page, "Warning\\s+Service queue is gone[^]*its last endpoint has ended on b");
 
     nodes[2].kill();

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use gossipd_client::api::{CHECK_FAILURE_LABEL, CHECK_LABEL, EndpointSpec, Problem, ProblemKind, check_traffic_labels};
 use gossipd_core::ca::random;
@@ -18,6 +19,7 @@ use super::health_checks::Check;
 use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
 use crate::agent::convert::parse_endpoint;
 use crate::agent::membership::Membership;
+use crate::agent::protocol_task::messages::AckTarget;
 
 /// Requests with this many endpoints are parsed on another thread: the protocol task runs on this one.
 const SPECS_MANY: usize = 256;
@@ -183,6 +185,11 @@ pub(crate) async fn set_with(
     };
     let version = membership.core.write_with(Terms::Plain, write).await?;
     Ok(Written { network, ids, version })
+}
+
+/// Gives the other nodes up to `deadline` to get a write.
+pub(crate) async fn wait_until_seen(membership: &Membership, version: VersionRef, deadline: Duration) {
+    let _ = membership.core.wait_for_acks(AckTarget::Table(version), deadline).await;
 }
 
 /// Replaces all endpoints of this node in the network that `reference` names.

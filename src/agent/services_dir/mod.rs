@@ -2,13 +2,14 @@
 //!
 //! Each `[[service]]` in a file becomes an endpoint, as `gossipctl endpoint add` makes it. The daemon reads the files when
 //! it starts, when the node joins a cluster, and at SIGHUP. It labels the endpoints with their file. An endpoint whose
-//! entry has gone is removed. While a file has a mistake, its endpoints stay as they are, and the finding
+//! entry has gone is [removed](removal). While a file has a mistake, its endpoints stay as they are, and the finding
 //! `services-invalid` names the line. A missing directory is empty, and has that finding only if services have gone with it.
 //!
 //! A new key or kind of health check also needs its label in `api/network`, its code in `agent/endpoints/health_checks`, its option in
 //! `gossipctl/commands/endpoint/add`, and `docs/discovery.md`.
 
 mod files;
+mod removal;
 mod review;
 mod unchanged;
 
@@ -18,7 +19,6 @@ use std::sync::Arc;
 
 use gossipd_client::api::{FILE_LABEL, ProblemKind};
 use gossipd_core::node::Node;
-use gossipd_core::record::network::{EndpointId, NetworkId};
 use tokio::sync::watch;
 
 pub(super) use self::review::{Review, review};
@@ -48,7 +48,7 @@ pub(super) async fn run(daemon: Arc<Daemon>, mut reloads: watch::Receiver<u64>, 
                 tracing::error!(dir = %dir.display(), "the services directory is missing: its services are removed");
                 errors.push(ServiceError::Missing(dir.clone()));
             }
-            for error in load(&membership, dir).await {
+            for error in load(&daemon, &membership, has_lost_services).await {
                 tracing::error!("{error}");
                 errors.push(ServiceError::InFile(error));
             }
@@ -80,7 +80,8 @@ async fn has_services(membership: &Membership) -> bool {
 }
 
 /// Registers the services of all files. Returns the mistakes, as `FILE:LINE: MESSAGE`.
-async fn load(membership: &Membership, dir: &Path) -> Vec<String> {
+async fn load(daemon: &Daemon, membership: &Membership, has_vanished: bool) -> Vec<String> {
+    let dir = daemon.settings.services_dir.as_path();
     let path = dir.to_owned();
     let files = match off_thread(move || files::read(&path)).await {
         Ok(files) => files,
@@ -133,31 +134,14 @@ async fn load(membership: &Membership, dir: &Path) -> Vec<String> {
         }
     }
     invalid.append(&mut unregistered);
-    errors.extend(remove_others(membership, present, invalid).await.err());
-    errors
-}
-
-/// Removes endpoints of files that no entry defines any more.
-async fn remove_others(
-    membership: &Membership,
-    present: BTreeSet<EndpointId>,
-    invalid: BTreeSet<String>,
-) -> Result<(), String> {
-    let gone = move |node: &Node| -> BTreeMap<NetworkId, Vec<EndpointId>> {
-        let mut gone: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, body) in node.endpoints().endpoints_of(node.identity().id) {
-            let Ok(endpoint) = body.endpoint() else { continue };
-            if endpoint.labels.get(FILE_LABEL).is_some_and(|file| !invalid.contains(file))
-                && !present.contains(&name.id)
-            {
-                gone.entry(name.network).or_default().push(name.id);
-            }
+    let removed = async {
+        let obsolete = removal::obsolete(membership, present, invalid).await?;
+        // A directory that has vanished is an accident, so its services are listed as gone.
+        if !has_vanished {
+            removal::disable(daemon, membership, &obsolete).await;
         }
-        gone
+        removal::remove(membership, obsolete).await
     };
-    for (network, remove) in membership.core.query(gone).await.map_err(|error| error.to_string())? {
-        let written = writes::set(membership, network.to_string(), Vec::new(), remove).await;
-        written.map_err(|problem| problem.detail)?;
-    }
-    Ok(())
+    errors.extend(removed.await.err());
+    errors
 }

@@ -6,7 +6,7 @@
 //!   results to the daemon.
 //! - It runs the command, and removes the endpoint when the command ends. At SIGTERM or SIGINT, it first disables the
 //!   endpoint on all nodes, and then stops the command. So no client is sent to a service that is stopping, and no
-//!   node lists the service as gone.
+//!   node lists the service as gone. It also disables the endpoint when the command exits with status 0.
 //! - If the daemon restarts, it renews the lease. The endpoint keeps its state.
 
 use std::cell::Cell;
@@ -26,6 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::check_agents;
+use super::retire::DISABLE_DEADLINE;
 use crate::api::{
     CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_RISE_DEFAULT, CHECK_TIMEOUT_DEFAULT,
     CheckSettings, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse, LeaseRequest, Port, Streak,
@@ -39,8 +40,6 @@ use crate::record::dns_problem;
 use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK, Protocol};
 use crate::shell;
 
-/// How long a stop waits until all nodes have disabled the endpoint.
-const DISABLE_DEADLINE: Duration = Duration::from_secs(2);
 /// Pause before a lost lease is taken again.
 const LEASE_PAUSE: Duration = Duration::from_millis(500);
 /// How long a signal to gossipctl may be noticed after the end of the command that has got it, too.
@@ -281,8 +280,9 @@ async fn hold(
         }
         () = signalled() => None,
     };
+    let has_succeeded = matches!(&status, Some(Ok(status)) if status.success());
     // systemd and Ctrl-C send their signal to the command, too, which may end first.
-    if status.is_none() || timeout(SIGNAL_DELAY, signalled()).await.is_ok() {
+    if status.is_none() || has_succeeded || timeout(SIGNAL_DELAY, signalled()).await.is_ok() {
         // If the daemon does not answer, the command stops all the same.
         let _ =
             client.change_endpoint(&id.get().to_string(), None, EndpointAction::Disable, Some(DISABLE_DEADLINE)).await;

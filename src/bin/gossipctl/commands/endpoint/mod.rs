@@ -4,6 +4,7 @@ mod add;
 mod change;
 mod inspect;
 mod ls;
+mod retire;
 mod set;
 
 use std::path::Path;
