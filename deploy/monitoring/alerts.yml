@@ -60,7 +60,7 @@ groups:
           summary: "Service {{ $labels.service }} has no usable endpoint"
           description: "'gossipctl endpoint ls --service {{ $labels.service }}' gives the reason."
       - alert: GossipdServiceGone
-        # It lasts a day, or until the service has an endpoint again. An endpoint that was disabled before its end gives none.
+        # It lasts a day, or until the service has an endpoint again. A clean exit or a planned removal does not trigger it.
         expr: max without (instance, node) (gossipd_service_gone) == 1
         for: 1m
         labels: { severity: critical }
@@ -110,6 +110,15 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Service {{ $labels.service }} has no task that serves"
+          description: "'gossipctl status' on a manager gives the reason."
+      - alert: GossipdServiceCrashLoop
+        # Its tasks serve for some seconds after each start, so the service is not down.
+        expr: >
+          max without (instance, node) (gossipd_services_crash_loop) == 1
+          unless max without (instance, node, state) (max_over_time(gossipd_services_state{state="down"}[2m]))
+        labels: { severity: critical }
+        annotations:
+          summary: "All tasks of service {{ $labels.service }} keep failing soon after their start"
           description: "'gossipctl status' on a manager gives the reason."
       - alert: GossipdServiceShort
         expr: max without (instance, node) (gossipd_services_state{state="short"}) == 1

@@ -24,6 +24,20 @@ tests:
           - exp_labels: { severity: warning, service: big, state: short }
             exp_annotations: { summary: "Service big lacks tasks, or its tasks keep failing", description: *reason }
       - { alertname: GossipdServicesUnknown, eval_time: 9m }
+  - name: crash loop gives one alert, and none beside or after that of a service that is down
+    interval: 1m
+    input_series:
+      - { series: 'gossipd_services_crash_loop{instance="m1",service="slow"}', values: 1 1 1 stale }
+      - { series: 'gossipd_services_crash_loop{instance="m2",service="slow"}', values: 1 1 1 stale }
+      - { series: 'gossipd_services_crash_loop{instance="m1",service="fast"}', values: 1 1 1 stale }
+      - { series: 'gossipd_services_state{instance="m1",service="fast",state="down"}', values: 1 1 stale }
+    alert_rule_test:
+      - alertname: GossipdServiceCrashLoop
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, service: slow }
+            exp_annotations: { summary: All tasks of service slow keep failing soon after their start, description: *reason }
+      - { alertname: GossipdServiceCrashLoop, eval_time: 4m }
   - name: service without a usable endpoint gives one alert for all nodes, unless it is out of use on purpose
     interval: 1m
     input_series:
@@ -86,6 +100,7 @@ tests:
       - { series: 'gossipd_services_state{job="ill",team="i",instance="m1",service="shop",state="down"}', values: 1x20 }
       - { series: 'gossipd_services_state{job="ill",team="i",instance="m1",service="web",state="short"}', values: 1x20 }
       - { series: 'gossipd_services_update_state{job="ill",team="i",instance="m1",service="shop",state="paused"}', values: 1x20 }
+      - { series: 'gossipd_services_crash_loop{job="ill",team="i",instance="m1",service="web"}', values: 1x20 }
       - { series: 'gossipd_services_known{job="ill",team="i",instance="m1"}', values: 0x20 }
       - { series: 'gossipd_members{job="healthy",team="h",instance="m1",status="ready"}', values: 2x20 }
       - { series: 'gossipd_members{job="healthy",team="h",instance="m2",status="ready"}', values: 2x20 }
@@ -118,6 +133,7 @@ tests:
           - { labels: '{alertname="GossipdMeshFails",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdContainerQueriesFail",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdServiceDown",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdServiceCrashLoop",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdServiceShort",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdUpdateFailed",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdServicesUnknown",job="ill",team="i"}', value: 1 }

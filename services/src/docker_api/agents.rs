@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use gossipd::api::{EndpointsRequest, ServicesStatus, TWO_WAY_MARK, VolumesStatus};
+use gossipd::api::{EndpointsRequest, ServicesReport, TWO_WAY_MARK, VolumesStatus};
 use gossipd::record::Role;
 use gossipd_core::reserved::{AgentRequest, Kept, Offer, Verdict};
 use serde::Serialize;
@@ -44,7 +44,7 @@ const LEAVE_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Serialize)]
 struct Status {
     #[serde(flatten)]
-    services: ServicesStatus,
+    services: ServicesReport,
     #[serde(flatten)]
     volumes: VolumesStatus,
 }
@@ -114,7 +114,7 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
         AgentRequest::Ping(_) => Ok(()),
         AgentRequest::Services(()) => {
             let volumes = VolumesStatus { volume_troubles: api.local.volume_troubles.borrow().clone() };
-            write_line(&mut stream, &Status { services: api.judge.status(), volumes }).await
+            write_line(&mut stream, &Status { services: api.judge.report(), volumes }).await
         }
         AgentRequest::Networks(()) => write_line(&mut stream, &api.attached.needed_networks().await?).await,
         AgentRequest::Kept(asked) => {

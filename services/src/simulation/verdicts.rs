@@ -1,6 +1,6 @@
 //! Stories about what `gossipctl status` and the metrics say of services.
 
-use gossipd::api::{FindingCode, ServiceState, ServicesStatus};
+use gossipd::api::{ContainerService, ContainerState, FindingCode, ServiceState, ServicesStatus};
 use gossipd::record::Availability;
 use serde_json::{Value, json};
 
@@ -412,5 +412,156 @@ fn global_service_with_a_port_is_listed_while_no_node_meets_its_constraints() {
         first.remove("global").await.unwrap();
         wait(3).await;
         assert_rows(&judge, &[]);
+    });
+}
+
+fn summary(judge: &Judge, name: &str) -> ContainerService {
+    judge.report().containers.unwrap().into_iter().find(|service| service.name == name).unwrap()
+}
+
+/// Lets the tasks on the first machine run for so many seconds, and ends them with this exit code.
+async fn end_after(world: &Shared, service: &str, seconds: u64, exit_code: i64) {
+    assert!(world.within(120, |world| world.places(service).contains(&0)).await);
+    wait(seconds).await;
+    world.lock().machines[0].dockerd.end(exit_code, |_| true);
+    wait(3).await;
+}
+
+#[test]
+#[ignore = "long"]
+fn third_early_failure_is_a_crash_loop_until_a_task_has_been_up_for_a_minute() {
+    judged(1, async |world, first, judge| {
+        first.deploy(&spec("web", 1, 1)).await.unwrap();
+        wait(3).await;
+        // The run of 65 s starts the count again.
+        for seconds in [15, 15, 65, 15, 50, 15] {
+            assert_eq!(summary(&judge, "web").crash_loop, None);
+            end_after(world, "web", seconds, 1).await;
+        }
+        let web = summary(&judge, "web");
+        assert_eq!((web.state, web.is_stable), (ContainerState::Short, false));
+        let crash_loop = web.crash_loop.unwrap();
+        assert!(crash_loop.what.ends_with("each within a minute of its start: exit code 1"), "{crash_loop:?}");
+        assert!((65..120).contains(&crash_loop.for_s), "{crash_loop:?}");
+        assert_series(&judge, r#"crash_loop{service="web"} 1"#);
+
+        // Neither a longer run nor a deploy proves anything, and a new judge does not take the service for stable.
+        end_after(world, "web", 50, 1).await;
+        first.deploy(&spec("web", 2, 1)).await.unwrap();
+        let late = judge_of(world, 0);
+        for _ in 0..55 {
+            wait(1).await;
+            assert!(summary(&judge, "web").crash_loop.is_some() && !summary(&late, "web").is_stable);
+        }
+        wait(20).await;
+        for judge in [&judge, &late] {
+            assert!(summary(judge, "web").is_stable && summary(judge, "web").crash_loop.is_none());
+            assert!(!judge.metrics().contains("crash_loop{"));
+        }
+        end_after(world, "web", 0, 1).await;
+        assert_eq!(summary(&judge, "web").crash_loop, None);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn crash_loop_clears_when_the_service_is_scaled_to_0_exempted_or_removed() {
+    judged(1, async |world, first, judge| {
+        for name in ["canary1", "canary2", "canary3"] {
+            first.deploy(&spec(name, 1, 1)).await.unwrap();
+        }
+        for _ in 0..3 {
+            end_after(world, "canary1", 15, 1).await;
+        }
+        let looping = || {
+            let all = judge.report().containers.unwrap();
+            Vec::from_iter(all.iter().map(|service| service.crash_loop.is_some()))
+        };
+        assert_eq!(looping(), [true; 3]);
+        first.scale("canary1", 0).await.unwrap();
+        first.deploy(&with(spec("canary2", 1, 1), "Labels", json!({ "gossipd.monitor": "false" }))).await.unwrap();
+        first.remove("canary3").await.unwrap();
+        wait(3).await;
+        assert_eq!(looping(), [false; 2]);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn exit_with_0_is_a_crash_loop_only_for_a_server_and_a_replica_on_a_dead_node_does_not_hide_it() {
+    judged(2, async |world, first, judge| {
+        first.deploy(&on("node0", spec("canary", 1, 1))).await.unwrap();
+        let server = with(spec("global", 1, 0), "EndpointSpec", spec("web", 1, 0)["EndpointSpec"].take());
+        first.deploy(&server).await.unwrap();
+        wait(5).await;
+        world.begin(1, Fault::PowerCut);
+        for _ in 0..5 {
+            end_after(world, "global", 15, 0).await;
+        }
+        assert!(summary(&judge, "global").crash_loop.is_some());
+        assert!(summary(&judge, "canary").crash_loop.is_none() && summary(&judge, "canary").is_stable);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn crashes_beside_a_sound_replica_or_in_the_first_seconds_of_a_deploy_are_no_crash_loop() {
+    judged(2, async |world, first, judge| {
+        first.deploy(&on("node0", spec("canary", 1, 1))).await.unwrap();
+        for _ in 0..3 {
+            end_after(world, "canary", 1, 1).await;
+        }
+        assert_eq!(summary(&judge, "canary").crash_loop, None);
+
+        first.deploy(&spec("global", 1, 0)).await.unwrap();
+        for _ in 0..5 {
+            end_after(world, "global", 12, 1).await;
+            assert_eq!(summary(&judge, "global").crash_loop, None);
+        }
+        assert_eq!(summary(&judge, "global").state, ContainerState::Short);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn slot_that_no_live_node_can_take_waits_at_once_and_its_state_keeps_the_minute() {
+    judged(3, async |world, first, judge| {
+        first.deploy(&on("node1", spec(VOLUME, 1, 1))).await.unwrap();
+        wait(15).await;
+        let exempt = with(on("node1", spec("canary2", 1, 1)), "Labels", json!({ "gossipd.monitor": "false" }));
+        let spread = with(spec("canary3", 1, 3), "TaskTemplate.Placement.MaxReplicas", 1);
+        let nowhere = on("none", spec("canary4", 1, 1));
+        // Only its volume binds the first service now.
+        for spec in [spec(VOLUME, 1, 1), on("node1", spec("canary", 1, 1)), exempt, spread, nowhere] {
+            first.deploy(&spec).await.unwrap();
+        }
+        first.deploy(&spec("global", 1, 0)).await.unwrap();
+        first.deploy(&spec("web", 1, 3)).await.unwrap();
+        wait(70).await;
+        let waiting = || {
+            let all = judge.report().containers.unwrap().into_iter();
+            Vec::from_iter(all.filter_map(|service| Some(format!("{} {}", service.name, service.waiting?.is_outage))))
+        };
+        assert_eq!((waiting().len(), judge.status().as_wanted), (0, 5));
+
+        world.begin(1, Fault::PowerCut);
+        wait(10).await;
+        let expected = ["canary true", "canary3 false", "global false", "volume true"];
+        assert_eq!(waiting(), expected);
+        assert_eq!(judge.status().as_wanted, 1);
+        let what = summary(&judge, VOLUME).waiting.unwrap().what;
+        assert!(
+            what.starts_with("0 of 1 tasks for ") && what.ends_with("1 task waits for node1, which is down"),
+            "{what}"
+        );
+        assert_series(&judge, r#"state{service="volume",state="as-wanted"} 1"#);
+        assert!(judge.status().rows.iter().all(|row| row.name == "canary4"));
+
+        wait(60).await;
+        assert_eq!(waiting(), expected);
+        assert_eq!(summary(&judge, VOLUME).state, ContainerState::Down);
+        world.end(1, Fault::PowerCut);
+        wait(40).await;
+        assert_eq!((waiting().len(), judge.status().as_wanted), (0, 5));
     });
 }

@@ -111,11 +111,15 @@ impl Listing {
         if let Some(problem) = &document.spec.problem {
             return Some(format!("waits for a valid spec: {problem}"));
         }
+        let advice = Advice { machines: &self.planner.storage.machines, service: &document.name, slot };
+        Some(advice.of_obstacle(&self.data_obstacle(document, slot)?))
+    }
+
+    fn data_obstacle(&self, document: &Document, slot: u32) -> Option<Obstacle> {
         let mut known = self.obstacles.borrow_mut();
         let of_service =
             known.entry(document.id.clone()).or_insert_with(|| obstacles(self.planner.view(), &self.placed(document)));
-        let advice = Advice { machines: &self.planner.storage.machines, service: &document.name, slot };
-        Some(advice.of_obstacle(of_service.get(&slot)?))
+        of_service.get(&slot).cloned()
     }
 
     /// What the user who creates a service has to know about its volumes.

@@ -64,6 +64,8 @@ pub(super) struct SlotFacts<'a> {
     /// Why no task serves, in the words of `service ps`, and the finding that would say more.
     pub(super) reason: String,
     pub(super) finding: Option<FindingCode>,
+    /// See [`Listing::awaited_nodes`]. With their host names.
+    pub(super) awaited: BTreeMap<NodeId, String>,
 }
 
 #[derive(Debug)]
@@ -155,6 +157,8 @@ impl Listing {
             if slot.serving.is_empty() {
                 (slot.reason, slot.finding) = self.reason(document, place, &tasks, pending.get(&place));
                 slot.step = self.step(document, &tasks, &slot.reason);
+                let awaited = self.awaited_nodes(document, place, &slot.live).into_iter();
+                slot.awaited = awaited.map(|node| (node, self.tables.host_name(node))).collect();
             }
             (place, slot)
         };
@@ -231,7 +235,7 @@ impl Listing {
         if service.eligible.is_empty() { self.why_unplaced(document, &service) } else { None }
     }
 
-    fn has_availability(&self, node: NodeId, availability: Availability) -> bool {
+    pub(super) fn has_availability(&self, node: NodeId, availability: Availability) -> bool {
         self.tables.members.get(node).is_some_and(|member| member.availability == Some(availability))
     }
 

@@ -5,6 +5,8 @@
 //! |---|---|
 //! | [`facts`] | what the tables say about a service now |
 //! | [`slot`] | since when a slot is unserved, and whether that is too long |
+//! | [`crash_loop`] | when the failures of a slot are a loop |
+//! | [`dead_nodes`] | which nodes that are down a slot waits for |
 //! | [`service`] | the verdict on a service and on its update, and its rows |
 //! | [`series`] | the verdicts as metrics |
 //!
@@ -14,6 +16,8 @@
 
 #[cfg(feature = "bench")]
 pub(crate) mod bench;
+mod crash_loop;
+mod dead_nodes;
 mod facts;
 pub(crate) mod series;
 mod service;
@@ -24,7 +28,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gossipd::api::ServicesStatus;
+use gossipd::api::{ContainerService, ContainerState, ServicesReport, ServicesStatus};
 use gossipd::client::Standing;
 use gossipd::record::Role;
 use tokio::time::{Instant, sleep};
@@ -65,8 +69,8 @@ struct Memory {
     /// By their ids.
     services: BTreeMap<String, Watched>,
     has_updates: bool,
-    /// Services whose specs this version cannot read.
-    unreadable: usize,
+    /// The names of services whose specs this version cannot read.
+    unreadable: Vec<String>,
 }
 
 impl Memory {
@@ -101,7 +105,8 @@ impl Memory {
         }
         self.read = listing.tables.stamps.latest;
         self.has_updates = self.services.values().any(Watched::is_updating);
-        (self.unreadable, self.read_ms) = (services.unreadable().count(), Some(now_ms));
+        self.unreadable = services.unreadable().cloned().collect();
+        self.read_ms = Some(now_ms);
     }
 }
 
@@ -140,23 +145,38 @@ impl Judge {
     }
 
     /// The section of `gossipctl status`.
-    pub(crate) fn status(&self) -> ServicesStatus {
+    pub(crate) fn report(&self) -> ServicesReport {
         let memory = self.memory();
         if let Some(doubt) = memory.doubt() {
-            return ServicesStatus::unknown(doubt);
+            return ServicesStatus::unknown(doubt).into();
         }
-        let mut status = ServicesStatus { not_judged: memory.unreadable, ..ServicesStatus::default() };
+
+        let mut report = ServicesReport::default();
+        report.not_judged = memory.unreadable.len();
+        let unreadable = |name: &String| ContainerService::new(name.clone(), ContainerState::Unknown, 0, 0, false);
+        let mut containers: Vec<_> = memory.unreadable.iter().map(unreadable).collect();
         for service in memory.services.values() {
             let rows = service.rows(memory.now_ms, now_unix_ms());
+            let summary = service.summary(memory.now_ms);
             match service.verdict(memory.now_ms) {
-                Verdict::Exempt => status.exempt += 1,
-                Verdict::Unknown => status.not_judged += 1,
-                Verdict::AsWanted if rows.is_empty() => status.as_wanted += 1,
+                Verdict::Exempt => report.exempt += 1,
+                Verdict::Unknown => report.not_judged += 1,
+                Verdict::AsWanted if rows.is_empty() && summary.waiting.is_none() => report.as_wanted += 1,
                 Verdict::AsWanted | Verdict::Listed(_) => {}
             }
-            status.rows.extend(rows);
+            report.rows.extend(rows);
+            containers.push(summary);
         }
-        status.rows.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
-        status
+
+        report.rows.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
+        containers.sort_by(|a, b| a.name.cmp(&b.name));
+        report.containers = Some(containers);
+        report
+    }
+
+    /// The counts and the rows of [`Self::report`].
+    #[cfg(test)]
+    pub(crate) fn status(&self) -> ServicesStatus {
+        self.report().into()
     }
 }

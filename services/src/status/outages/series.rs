@@ -7,7 +7,7 @@ use super::service::Verdict;
 use super::{Judge, Memory};
 use crate::host::clock::now_unix_ms;
 
-/// Services with series, at most. Each service has five.
+/// Services with series, at most. Each service has five, and a sixth during a crash loop.
 const SERVICES_MAX: usize = 2_000;
 
 const KNOWN: &str = "gossipd_services_known";
@@ -17,8 +17,9 @@ const SERVING: &str = "gossipd_services_replicas_serving";
 const FAILURES: &str = "gossipd_services_task_failures_total";
 const STATE: &str = "gossipd_services_state";
 const UPDATE: &str = "gossipd_services_update_state";
+const CRASH_LOOP: &str = "gossipd_services_crash_loop";
 
-pub(crate) const ALL: [Metric; 7] = [
+pub(crate) const ALL: [Metric; 8] = [
     row(KNOWN, Kind::Gauge, &[], "1 if this manager can judge the services; 0 if it is isolated or not synced"),
     row(OMITTED, Kind::Gauge, &[], "services beyond the limit, which have no series"),
     row(WANTED, Kind::Gauge, &["service"], "slots that should be served"),
@@ -36,6 +37,7 @@ pub(crate) const ALL: [Metric; 7] = [
         &["service", "state"],
         "1 for the present state of the update: `none`, `updating`, `paused`, `stuck` or `rolled-back`",
     ),
+    row(CRASH_LOOP, Kind::Gauge, &["service"], "1 while all replicas keep failing within a minute of their start"),
 ];
 
 impl Judge {
@@ -78,6 +80,9 @@ fn record(memory: &Memory) {
         counter!(FAILURES, "service" => name()).absolute(service.failed_tasks);
         gauge!(STATE, "service" => name(), "state" => state).set(1);
         gauge!(UPDATE, "service" => name(), "state" => update).set(1);
+        if service.is_in_crash_loop(now_ms) {
+            gauge!(CRASH_LOOP, "service" => name()).set(1);
+        }
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd::api::{ServiceRow, ServiceState};
+use gossipd::api::{ContainerService, ContainerState, CrashLoop, ServiceRow, ServiceState, WaitingSlots};
 
 use super::Moment;
+use super::crash_loop::Streak;
 use super::facts::{Facts, Place, UpdateFacts};
 use super::slot::{GAP_MS, Slot};
 use crate::cluster::report::TEXT_CHARS_MAX;
@@ -60,6 +61,8 @@ pub(super) struct Watched {
     ports_left_open: BTreeSet<PublishedPort>,
     /// See [`Facts::rollback`]. It outlasts the record of the failed task.
     rollback: Option<String>,
+    /// The failures of a crash loop. It lasts until the service is stable, also across deploys.
+    crash_loop: Option<Streak>,
 }
 
 /// A duration for people.
@@ -85,6 +88,11 @@ fn still_open(ports: &BTreeSet<PublishedPort>) -> String {
     }
 }
 
+/// The exit code in the error of a task.
+fn exit_code(error: &str) -> Option<&str> {
+    Some(error.strip_prefix(EXIT_ERROR)?.split_once(')')?.0)
+}
+
 /// The error of a template, `secret NAME: ...`, quotes the text of that secret, or a value that a config has read.
 fn without_template(what: &str) -> String {
     let mut kept = Vec::new();
@@ -108,6 +116,7 @@ impl Watched {
         if self.version != document.version {
             (self.update, self.rollback, self.complete_unix_ms) = (None, None, None);
         }
+        let has_progressed = done > self.done;
         self.name.clone_from(&document.name);
         self.has_no_node = has_no_node;
         self.ports_left_open = ports_left_open;
@@ -117,6 +126,7 @@ impl Watched {
         for (place, facts) in slots {
             self.failed_tasks += self.slots.entry(place).or_default().take(facts, document.version, moment);
         }
+        self.follow_crash_loop(has_progressed, moment.now_ms);
         let seen_unix_ms = self.complete_unix_ms.unwrap_or(moment.unix_ms);
         self.complete_unix_ms = complete_unix_ms.map(|unix_ms| if unix_ms > 0 { unix_ms } else { seen_unix_ms });
         // A deploy of the spec that is back takes no new version.
@@ -136,6 +146,36 @@ impl Watched {
                 Some(Update { since_ms, is_paused: false, updated, limit_ms, reason })
             }
         };
+    }
+
+    /// `has_progressed`: a further slot has done its work.
+    fn follow_crash_loop(&mut self, has_progressed: bool, now_ms: u64) {
+        let slots = || self.slots.values();
+        if has_progressed || self.is_exempt || self.is_stable(now_ms) || slots().any(|slot| slot.has_recovered) {
+            self.crash_loop = None;
+            return;
+        }
+
+        // A replica that has had no task for a minute must not hide the crashes of the others.
+        let is_out = |slot: &Slot| slot.streak.is_loop() || slot.overdue_ms(now_ms).is_some() && !slot.takes_traffic();
+        let loops = || slots().map(|slot| &slot.streak).filter(|streak| streak.is_loop());
+        if let Some(latest) = loops().max_by_key(|streak| streak.last_ms)
+            && slots().all(is_out)
+        {
+            // The outage began when the last replica began to fail.
+            let first_ms = loops().map(|streak| streak.first_ms).max().unwrap_or(now_ms);
+            let mut streak = latest.clone();
+            streak.first_ms = self.crash_loop.as_ref().map_or(first_ms, |known| known.first_ms);
+            self.crash_loop = Some(streak);
+        }
+    }
+
+    fn is_stable(&self, now_ms: u64) -> bool {
+        self.slots.is_empty() || self.slots.values().any(|slot| slot.is_stable(now_ms))
+    }
+
+    pub(super) fn is_in_crash_loop(&self, now_ms: u64) -> bool {
+        self.crash_loop.is_some() && !self.is_stable(now_ms)
     }
 
     fn may_serve(&self, now_ms: u64) -> bool {
@@ -241,6 +281,71 @@ impl Watched {
         of_tasks.into_iter().chain(of_update).collect()
     }
 
+    /// Its entry in the list of all services.
+    pub(super) fn summary(&self, now_ms: u64) -> ContainerService {
+        let state = match self.verdict(now_ms) {
+            Verdict::Listed(ServiceState::Down) => ContainerState::Down,
+            Verdict::Listed(ServiceState::Complete) => ContainerState::Complete,
+            Verdict::Listed(_) => ContainerState::Short,
+            Verdict::Unknown => ContainerState::Unknown,
+            Verdict::AsWanted => ContainerState::AsWanted,
+            Verdict::Exempt => ContainerState::Exempt,
+        };
+        let (serving, wanted) = self.replicas(now_ms);
+        let mut summary = ContainerService::new(self.name.clone(), state, serving, wanted, self.is_stable(now_ms));
+        if !self.is_exempt {
+            summary.crash_loop = self.describe_crash_loop(now_ms);
+            summary.waiting = self.describe_waiting(now_ms);
+        }
+        summary
+    }
+
+    fn describe_crash_loop(&self, now_ms: u64) -> Option<CrashLoop> {
+        if !self.is_in_crash_loop(now_ms) {
+            return None;
+        }
+        let Streak { first_ms, last_error, .. } = self.crash_loop.as_ref()?;
+        let (reason, remedy) = match exit_code(last_error) {
+            Some(code) => (format!("exit code {code}"), self.remedy_of_logs()),
+            None => (without_template(last_error), self.remedy_of_tasks()),
+        };
+        let for_ms = now_ms.saturating_sub(*first_ms);
+        let what =
+            format!("its tasks have kept failing for {}, each within a minute of its start: {reason}", span(for_ms));
+        Some(CrashLoop::new(for_ms / 1_000, printable(&what, TEXT_CHARS_MAX), remedy))
+    }
+
+    fn describe_waiting(&self, now_ms: u64) -> Option<WaitingSlots> {
+        let waiting: Vec<_> = self.slots.values().filter(|slot| !slot.awaited.is_empty()).collect();
+        let for_ms = waiting.iter().map(|slot| slot.unserved_ms(now_ms)).min()?;
+        let nodes: BTreeMap<_, _> = waiting.iter().flat_map(|slot| &slot.awaited).collect();
+        let mut hosts: Vec<_> = nodes.values().map(|host| host.as_str()).collect();
+        hosts.sort_unstable();
+
+        let (serving, wanted) = self.replicas(now_ms);
+        let tasks =
+            if waiting.len() == 1 { "1 task waits".to_owned() } else { format!("{} tasks wait", waiting.len()) };
+        let (verb, which) = if hosts.len() == 1 { ("is", "that node") } else { ("are", "these nodes") };
+        let what = format!(
+            "{serving} of {wanted} tasks for {}: {tasks} for {}, which {verb} down",
+            span(for_ms),
+            hosts.join(", ")
+        );
+        let remedy = format!("bring {which} back; {}", self.remedy_of_tasks());
+
+        let is_outage = !self.slots.values().any(|slot| slot.takes_traffic() || slot.rests(now_ms));
+        let nodes = nodes.into_keys().copied().collect();
+        Some(WaitingSlots::new(nodes, is_outage, for_ms / 1_000, printable(&what, TEXT_CHARS_MAX), remedy))
+    }
+
+    fn remedy_of_tasks(&self) -> String {
+        format!("'docker service ps --no-trunc {}' lists its tasks", self.name)
+    }
+
+    fn remedy_of_logs(&self) -> String {
+        format!("'docker service logs --tail 20 {}' shows their output", self.name)
+    }
+
     fn worst_slot(&self, now_ms: u64) -> Option<&Slot> {
         self.slots.values().rev().max_by_key(|slot| (slot.overdue_ms(now_ms), slot.failures(now_ms).count()))
     }
@@ -252,18 +357,15 @@ impl Watched {
             let remedy = format!("let a node meet its constraints; or run 'docker service rm {name}'");
             return (slot.reason.clone(), remedy);
         }
-        let tasks = format!("'docker service ps --no-trunc {name}' lists its tasks");
+        let tasks = self.remedy_of_tasks();
         let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(error)) else {
             return (if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(), tasks);
         };
         let count =
             self.slots.values().flat_map(|slot| slot.failures(now_ms)).filter(|(_, other)| *other == error).count();
         let failed = if count == 1 { "1 task has".to_owned() } else { format!("{count} tasks have") };
-        match error.strip_prefix(EXIT_ERROR).and_then(|rest| rest.split_once(')')) {
-            Some((code, _)) => (
-                format!("{failed} ended with exit code {code}"),
-                format!("'docker service logs --tail 20 {name}' shows their output"),
-            ),
+        match exit_code(error) {
+            Some(code) => (format!("{failed} ended with exit code {code}"), self.remedy_of_logs()),
             None => (format!("{failed} failed: {error}"), tasks),
         }
     }

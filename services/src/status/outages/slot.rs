@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use gossipd::api::FindingCode;
+use gossipd::record::NodeId;
 
 use super::Moment;
+use super::crash_loop::{STABLE_MS, Streak};
 use super::facts::{End, SlotFacts, Step};
 use crate::cluster::ListedTask;
 
@@ -72,11 +74,20 @@ struct Failure {
     error: String,
 }
 
+/// A task that can take traffic.
+#[derive(Debug, Clone, Copy)]
+struct Serving {
+    /// From when it serves its slot.
+    proven_ms: u64,
+    /// From when it has been up for [`STABLE_MS`].
+    stable_ms: u64,
+}
+
 /// What the judge remembers of a slot.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
-    /// The tasks that can take traffic, each with the time from which it serves.
-    serving: BTreeMap<String, u64>,
+    /// By the names of the tasks.
+    serving: BTreeMap<String, Serving>,
     /// The known tasks, each with whether its end is counted.
     tasks: BTreeMap<String, bool>,
     /// The last gap. It has no meaning while the slot is served.
@@ -87,6 +98,13 @@ pub(super) struct Slot {
     pub(super) may_serve: bool,
     pub(super) reason: String,
     pub(super) finding: Option<FindingCode>,
+    /// See [`SlotFacts::awaited`].
+    pub(super) awaited: BTreeMap<NodeId, String>,
+    pub(super) streak: Streak,
+    /// Between the last two looks, a task was stable or finished its run.
+    pub(super) has_recovered: bool,
+    /// The last run of its loop exited with status 0.
+    has_succeeded: bool,
 }
 
 impl Slot {
@@ -97,18 +115,27 @@ impl Slot {
         // While an old task serves, the failures of new tasks are a matter of the update.
         let version = facts.serving.iter().map(|task| task.record.version).min().unwrap_or(version);
         let is_new = |task: &ListedTask| self.tasks.get(&task.name) != Some(&true);
-        let ends: Vec<_> = facts.ends.iter().filter(|(task, _)| is_new(task)).collect();
+        let mut ends: Vec<_> = facts.ends.iter().filter(|(task, _)| is_new(task)).collect();
+        ends.sort_by_key(|(task, _)| task.record.at_ms);
         let has_rested = self.rests(before_ms) && facts.step.is_none_or(|(step, _)| step != Step::Rest);
         let was_well = self.is_served(before_ms) || has_rested || ends.iter().any(|(_, end)| *end == End::Success);
         let gap = self.gap.take().filter(|_| !was_well && !is_first);
         let mut gap = gap.unwrap_or_else(|| Gap::new(now_ms, self.serving.keys().cloned().collect(), is_first));
         gap.has_setback &= version == self.version;
+        self.has_recovered = self.is_stable(before_ms);
+        if self.has_recovered || is_first || version != self.version {
+            self.streak = Streak::default();
+        }
+
         let mut failed = 0;
         for (task, end) in ends {
             // A node that returns brings old records. Its clock is trusted only for a task that the judge has not seen alive.
             let age_ms = if self.tasks.contains_key(&task.name) && !is_first { 0 } else { age_ms(task) };
             let is_attempt = task.record.version == version && !gap.former.contains(&task.name);
             gap.has_setback |= *end != End::Success && is_attempt && age_ms < GAP_MS;
+            if task.record.version == version && age_ms < GAP_MS && !is_first {
+                self.count_in_streak(task, end, now_ms);
+            }
             if let (End::Failure(error), Some(left_ms)) = (end, FAILURES_MS.checked_sub(age_ms)) {
                 self.failures.push(Failure {
                     until_ms: now_ms + left_ms,
@@ -125,8 +152,10 @@ impl Slot {
         self.failures.sort_by_key(|failure| std::cmp::Reverse(failure.until_ms));
         self.failures.truncate(FAILURES_MAX);
         let proven = |task: &&ListedTask| {
-            let left_ms = if is_first { PROOF_MS.saturating_sub(age_ms(task)) } else { PROOF_MS };
-            (task.name.clone(), self.serving.get(&task.name).copied().unwrap_or(now_ms + left_ms))
+            let up_ms = if is_first { age_ms(task) } else { 0 };
+            let after = |delay_ms: u64| now_ms + delay_ms.saturating_sub(up_ms);
+            let new = Serving { proven_ms: after(PROOF_MS), stable_ms: after(STABLE_MS) };
+            (task.name.clone(), self.serving.get(&task.name).copied().unwrap_or(new))
         };
         self.serving = facts.serving.iter().map(proven).collect();
         // The records of a node vanish for a moment when gossipd restarts. Their failures must not count twice.
@@ -136,11 +165,42 @@ impl Slot {
         self.tasks.extend(facts.ends.iter().map(|(task, _)| (task.name.clone(), true)));
         (self.gap, self.version, self.may_serve) = (Some(gap), version, facts.may_serve);
         (self.reason, self.finding) = (facts.reason, facts.finding);
+        self.awaited = facts.awaited;
         failed
     }
 
+    /// Takes an end that has just happened. Comes before [`Self::serving`] forgets the task.
+    fn count_in_streak(&mut self, task: &ListedTask, end: &End, now_ms: u64) {
+        let seen = self.serving.get(&task.name);
+        let served_ms = task.record.served_ms.unwrap_or(0);
+        match end {
+            End::Unstarted => return,
+            End::Failure(error) if served_ms < STABLE_MS => {
+                self.streak.add(now_ms, error, seen.is_some_and(|seen| seen.proven_ms <= now_ms));
+            }
+            End::Failure(_) | End::Success => {
+                self.streak = Streak::default();
+                self.has_recovered = true;
+            }
+        }
+        self.has_succeeded = *end == End::Success;
+    }
+
     pub(super) fn is_served(&self, now_ms: u64) -> bool {
-        self.serving.values().any(|from_ms| *from_ms <= now_ms)
+        self.serving.values().any(|task| task.proven_ms <= now_ms)
+    }
+
+    pub(super) fn is_stable(&self, now_ms: u64) -> bool {
+        self.has_succeeded || self.serving.values().any(|task| task.stable_ms <= now_ms)
+    }
+
+    /// Whether a task gets traffic, however briefly it has run.
+    pub(super) fn takes_traffic(&self) -> bool {
+        self.may_serve || !self.serving.is_empty()
+    }
+
+    pub(super) fn unserved_ms(&self, now_ms: u64) -> u64 {
+        self.gap(now_ms).map_or(0, |gap| now_ms.saturating_sub(gap.since_ms))
     }
 
     fn gap(&self, now_ms: u64) -> Option<&Gap> {
