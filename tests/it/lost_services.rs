@@ -17,24 +17,30 @@ use crate::harness::{
 };
 use crate::released_programs::released_programs;
 
-fn report(node: &Node) -> ServicesReport {
+pub(crate) fn report(node: &Node) -> ServicesReport {
     serde_json::from_str(&node.get("/v1/status/services").body).unwrap()
 }
 
 /// Waits until the node lists exactly these services, such as `web Ready, queue gone`.
 #[track_caller]
-fn wait_for_services(node: &Node, expected: &str) -> ServicesReport {
+pub(crate) fn wait_for_services(node: &Node, expected: &str) -> ServicesReport {
     wait_for(&format!("{expected:?} on {}", node.name), || {
         let report = report(node);
         let registered = report.registered.as_ref().ok_or("it cannot judge")?.iter();
         let registered = registered.map(|service| format!("{} {:?}", service.name, service.state));
-        let listed = Vec::from_iter(registered.chain(report.gone.iter().map(|gone| format!("{} gone", gone.name))));
+        let not_back = report.not_back.iter().map(|service| format!("{} not back", service.name));
+        let gone = report.gone.iter().map(|gone| format!("{} gone", gone.name));
+        let listed = Vec::from_iter(registered.chain(not_back).chain(gone));
         if listed.join(", ") == expected { Ok(report) } else { Err(listed.join(", ")) }
     })
 }
 
-fn add(node: &Node, service: &str, options: &[&str]) {
+pub(crate) fn add(node: &Node, service: &str, options: &[&str]) {
     node.ctl(&[&["endpoint", "add", service, "--port", "80", "--wait"], options].concat()).ok();
+}
+
+fn remove_by_api(node: &Node, service: &str) {
+    assert_eq!(node.post(&format!("/v1/endpoints/{service}/remove?wait=10s"), "").status, 200);
 }
 
 fn restart_in_turn(nodes: &mut [Node]) {
@@ -206,9 +212,11 @@ fn endpoint_that_is_disabled_drained_exempt_a_task_or_not_the_last_leaves_no_tra
         add(&nodes[1], service, options);
     }
     nodes[1].ctl(&["endpoint", "disable", "--wait", "disabled"]).ok();
-    nodes[1].ctl(&["endpoint", "rm", "--wait", "disabled", "other", "exempt", "task", "removed"]).ok();
+    for service in ["disabled", "other", "exempt", "task", "removed"] {
+        remove_by_api(&nodes[1], service);
+    }
     drain_last_endpoint(&nodes[0], &["node", "drain", "--wait", "b"], "drained");
-    nodes[1].ctl(&["endpoint", "rm", "--wait", "drained"]).ok();
+    remove_by_api(&nodes[1], "drained");
     for node in &nodes {
         wait_for_services(node, "other Ready, removed gone");
     }
@@ -303,7 +311,7 @@ fn released_version_starts_beside_the_file_of_outages_and_leaves_it() {
     let Some(released) = released_programs() else { return };
     let mut nodes = cluster_that_recalls_ledger(&[]);
     add(&nodes[1], "queue", &[]);
-    nodes[1].ctl(&["endpoint", "rm", "--wait", "queue"]).ok();
+    remove_by_api(&nodes[1], "queue");
     wait_for_services(&nodes[0], "ledger Down, queue gone");
 
     nodes[0].set_programs(&released);

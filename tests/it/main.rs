@@ -56,6 +56,7 @@ mod obstacles;
 mod package;
 mod package_upgrade;
 mod page;
+mod planned_ends;
 mod power_cuts;
 mod pressure;
 mod proxies;

@@ -21,7 +21,7 @@ use crate::agent::mutex::lock;
 use crate::agent::net::refused::difference;
 use crate::agent::protocol_task::errors::Stopped;
 use crate::agent::symptoms::owners::Absent;
-use crate::agent::symptoms::services::{Services, Tally};
+use crate::agent::symptoms::services::{Ended, Services, Tally};
 
 /// Why this node cannot judge; `None`: it can.
 fn doubt(membership: &Membership) -> Option<&'static str> {
@@ -39,17 +39,18 @@ fn doubt(membership: &Membership) -> Option<&'static str> {
 /// [`Stopped`].
 pub(in crate::agent) async fn report(
     membership: &Membership,
-    agent: ServicesStatus,
+    mut agent: ServicesReport,
 ) -> Result<ServicesReport, Stopped> {
     let symptoms = Arc::clone(&membership.core.symptoms);
     if let Some(doubt) = doubt(membership) {
+        agent.containers = None;
         let is_blind = agent.unknown.is_none() && lock(&symptoms).services.has_monitored();
-        return Ok(if is_blind { ServicesStatus::unknown(doubt) } else { agent }.into());
+        return Ok(if is_blind { ServicesStatus::unknown(doubt).into() } else { agent });
     }
 
     let clock = membership.core.clock;
     let add = move |node: &Node| {
-        let mut report = ServicesReport::from(agent);
+        let mut report = agent;
         add_registered(&mut report, &mut lock(&symptoms).services, node, clock.now());
         report
     };
@@ -83,13 +84,24 @@ fn add_registered(report: &mut ServicesReport, services: &mut Services, node: &N
         registered.push(RegisteredService::new(service.to_owned(), state, tally.failing, failed, drained));
     }
 
-    for gone in services.gone() {
-        let age = Duration::from_millis(now.unix_ms.saturating_sub(gone.at_ms));
-        let what = format!("its last endpoint has ended on {}, {} ago", gone.host, in_words(age));
-        let remedy =
-            format!("start it again on {}; if it has ended on purpose, this entry ends after a day", gone.host);
-        report.gone.push(GoneService::new(gone.service.clone(), gone.node, age.as_secs(), what, remedy));
-    }
+    report.gone = services.gone().into_iter().map(|gone| ended(gone, gone.rebooted_ms.is_some(), now)).collect();
+    report.not_back = services.not_back(now).map(|end| ended(end, true, now)).collect();
+}
+
+/// The entry of a service without endpoints. `is_reboot`: a reboot has stopped it.
+fn ended(Ended { service, node, host, at_ms, .. }: &Ended, is_reboot: bool, now: Now) -> GoneService {
+    let age = Duration::from_millis(now.unix_ms.saturating_sub(*at_ms));
+    let (what, remedy) = if is_reboot {
+        (
+            format!("it has not come back after the reboot of {host}"),
+            format!("start it on {host}, and make it start at boot"),
+        )
+    } else {
+        (format!("its last endpoint has ended on {host}"), format!("start it again on {host}"))
+    };
+    let what = format!("{what}, {} ago", in_words(age));
+    let remedy = format!("{remedy}; if it has ended on purpose, this entry ends after a day");
+    GoneService::new(service.clone(), *node, age.as_secs(), what, remedy)
 }
 
 fn in_words(age: Duration) -> String {

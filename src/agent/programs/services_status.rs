@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gossipd_client::api::{ServicesStatus, VolumesStatus};
+use gossipd_client::api::{ServicesReport, ServicesStatus, VolumesStatus};
 use gossipd_core::node::Node;
 use gossipd_core::record::Role;
 use gossipd_core::record::spec::SpecValue;
@@ -26,7 +26,7 @@ fn has_services(node: &Node) -> bool {
         .any(|entry| matches!(&entry.value, SpecValue::Register(name, Some(_)) if name.starts_with(SERVICES)))
 }
 
-/// One object with the fields of [`ServicesStatus`] and of [`VolumesStatus`].
+/// One object with the fields of [`ServicesReport`] and of [`VolumesStatus`].
 async fn answer(membership: &Membership) -> Option<Vec<u8>> {
     let asked = async {
         let agent = call_program(&membership.core, request(&AgentRequest::Services(()))).await.ok()?;
@@ -45,9 +45,9 @@ pub(in crate::agent) async fn ask_about_volumes(membership: &Membership) -> Volu
 ///
 /// # Errors
 /// [`Stopped`].
-pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesStatus, Stopped> {
+pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesReport, Stopped> {
     if !membership.core.query(has_services).await? {
-        return Ok(ServicesStatus::default());
+        return Ok(without_containers());
     }
     let answer = answer(membership).await;
     if let Some(status) = answer.as_ref().and_then(|answer| serde_json::from_slice(answer).ok()) {
@@ -55,13 +55,21 @@ pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesSta
     }
     let members = membership.members().await?.members;
     let is_manager = members.iter().any(|member| member.is_self && member.role == Some(Role::Manager));
-    Ok(match answer {
+    let reason = match answer {
         // Without any agent, the registers are those of another program.
-        None if members.iter().all(|member| member.services_agent.is_none()) => ServicesStatus::default(),
-        _ if !is_manager => ServicesStatus::unknown("this node is a worker; ask a manager"),
-        Some(_) => ServicesStatus::unknown("this node has an earlier version of gossipd-services; upgrade it"),
-        None => ServicesStatus::unknown(
-            "the services agent of this node, or its Docker Engine, does not answer; start both, or ask another manager",
-        ),
-    })
+        None if members.iter().all(|member| member.services_agent.is_none()) => return Ok(without_containers()),
+        _ if !is_manager => "this node is a worker; ask a manager",
+        Some(_) => "this node has an earlier version of gossipd-services; upgrade it",
+        None => {
+            "the services agent of this node, or its Docker Engine, does not answer; start both, or ask another manager"
+        }
+    };
+    Ok(ServicesStatus::unknown(reason).into())
+}
+
+/// The report of a cluster that has no services of containers.
+fn without_containers() -> ServicesReport {
+    let mut report = ServicesReport::default();
+    report.containers = Some(Vec::new());
+    report
 }

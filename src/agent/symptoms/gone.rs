@@ -36,7 +36,9 @@ impl Gone {
 
     /// Forgets the services that are back, and those beyond the limits.
     pub(super) fn tidy(&mut self, now_ms: u64, is_back: impl Fn(&str) -> bool) {
-        self.0.retain(|service, gone| now_ms.saturating_sub(gone.at_ms) < KEPT_MS && !is_back(service));
+        // A machine may have been off for longer than a service is listed.
+        let age_ms = |gone: &StoredGone| now_ms.saturating_sub(gone.rebooted_ms.unwrap_or(gone.at_ms));
+        self.0.retain(|service, gone| age_ms(gone) < KEPT_MS && !is_back(service));
         if self.0.len() > GONE_MAX {
             self.keep_latest();
         }
@@ -65,7 +67,13 @@ mod tests {
         let mut gone = Gone::default();
         for at_ms in 0..5_500 {
             let node = NodeId::from_bytes([1; 16]);
-            gone.insert(StoredGone { service: format!("job{at_ms}"), node, host: "a".to_owned(), at_ms });
+            gone.insert(StoredGone {
+                service: format!("job{at_ms}"),
+                node,
+                host: "a".to_owned(),
+                at_ms,
+                rebooted_ms: None,
+            });
             assert!(gone.0.len() < 2 * GONE_MAX);
         }
         gone.tidy(KEPT_MS, |_| false);

@@ -7,10 +7,12 @@
 //! | [`services`] | the one rule for the state of a registered service |
 //! | [`owners`] | why the endpoints of a member are not usable |
 //! | [`gone`] | services whose last endpoint has ended |
+//! | [`reboots`] | services that have not come back after a reboot |
 
 pub(super) mod flapping;
 mod gone;
 pub(super) mod owners;
+mod reboots;
 pub(super) mod services;
 
 use std::sync::{Arc, Mutex};
@@ -18,7 +20,8 @@ use std::sync::{Arc, Mutex};
 use gossipd_core::node::{Instant, Node};
 
 use self::flapping::{CALM, Flapping};
-use self::services::{START, Services};
+use self::reboots::Delays;
+use self::services::{REBOOT, START, Services};
 use super::storage::outages::Outages;
 use super::time::shortened;
 
@@ -35,7 +38,8 @@ pub(super) struct Symptoms {
 impl Symptoms {
     /// Begins with the endpoints that a node has at its start, and with what its last process has stored.
     pub(super) fn of(node: &Node, now: Instant, stored: Outages) -> Self {
-        let mut services = Services::new(shortened(START), stored.clone());
+        let delays = Delays { start: shortened(START), reboot: shortened(REBOOT) };
+        let mut services = Services::new(delays, stored.clone());
         let tables = node.endpoints();
         for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {
             services.endpoint_changed(now, name, None, body.endpoint().ok().as_ref(), false);

@@ -5,30 +5,38 @@
 //! failed, or if it has been unhealthy for [`START`]. Tasks of the services agent, and endpoints with `gossipd.monitor=false`, count
 //! while they are usable, and never fail.
 //!
-//! Two things are remembered, as no table has them:
+//! Three things are remembered, as no table has them:
 //! - A service is *gone* if its last endpoint in use has ended. An endpoint is *in use* unless it is disabled, or its node is drained.
+//! - A service that a reboot has stopped is awaited: see [`super::reboots`].
 //! - A sync does not bring the tables of a node that has been down for a minute. So after a restart, its endpoints are *recalled* from the disk.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gossipd_client::api::RegisteredState;
-use gossipd_core::node::{Instant, KnownMember, Member, Node, Now};
+use gossipd_core::node::{Instant, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::gone::Gone;
-use super::owners::{Absence, Absent, host, is_drained};
+use super::owners::{Absence, Absent, host, is_drained, is_shutting_down};
+use super::reboots::{Delays, Reboots, Whereabouts};
 use crate::agent::storage::outages::{Outages, StoredDown, StoredGone};
 
 /// The time for the first pass of a check. The services agent waits as long for a task.
 pub(super) const START: Duration = Duration::from_secs(60);
+/// The time for a reboot. `gossipctl notify` waits as long for the node.
+pub(super) const REBOOT: Duration = Duration::from_secs(5 * 60);
 /// The tables of a node have arrived so long after its return, or `tables-behind` says why not.
 const TABLES_MS: u64 = 10_000;
 /// Pairs of a service and a node that is down on the disk, at most.
 const DOWN_MAX: usize = 1_000;
+
+/// A service that is gone, or not back.
+pub(in crate::agent) type Ended = StoredGone;
 
 /// How an endpoint has become unhealthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,6 +166,7 @@ pub(in crate::agent) struct Services {
     /// Since when nodes were down before the start. The member list counts from the start.
     down_since_ms: BTreeMap<NodeId, u64>,
     gone: Gone,
+    reboots: Reboots,
     start: Duration,
 }
 
@@ -183,13 +192,14 @@ fn state_with_address(endpoint: &Endpoint) -> Option<EndpointState> {
 }
 
 impl Services {
-    pub(super) fn new(start: Duration, stored: Outages) -> Self {
+    pub(super) fn new(delays: Delays, stored: Outages) -> Self {
         let mut services = Self {
             by_name: BTreeMap::new(),
             recalled: BTreeMap::new(),
             down_since_ms: BTreeMap::new(),
             gone: Gone::default(),
-            start,
+            reboots: Reboots::new(delays, stored.awaited),
+            start: delays.start,
         };
         for stored in stored.down.into_iter().take(DOWN_MAX) {
             services.down_since_ms.insert(stored.node, stored.since_ms);
@@ -236,22 +246,39 @@ impl Services {
         let Some(service) = service_of(old) else { return };
         let could_fail =
             is_monitored(old) && state_with_address(old).is_some_and(|state| state != EndpointState::Disabled);
-        if new.and_then(service_of) == Some(service) || !could_fail {
+        if let Some(new) = new
+            && service_of(new) == Some(service)
+        {
+            if new.state != EndpointState::Disabled || !is_monitored(new) {
+                self.reboots.take_stop(name);
+            } else if could_fail && node.member(name.owner).is_some_and(|owner| is_shutting_down(&owner)) {
+                self.reboots.note_stop(name, now.unix_ms);
+            }
             return;
         }
 
-        // An operator who removes a node gives up its services.
+        let stopped_ms = self.reboots.take_stop(name);
+        if !could_fail && stopped_ms.is_none() {
+            return;
+        }
+
+        // An operator who removes a node, or lets it leave, gives up its services.
         let Some(owner) = node.member(name.owner) else { return };
-        let is_given_up = (was_down && !owner.status.is_up()) || node.removal(name.owner).is_some();
+        let is_given_up =
+            owner.status == Status::Left || (was_down && !owner.status.is_up()) || node.removal(name.owner).is_some();
         // A node that detaches from a network drops its endpoints, though they go on.
         let is_seen = node.endpoints().holds(Scope::Network(name.network));
-        if is_seen && !is_given_up && !is_drained(&owner) && !self.is_in_use(node, service) {
-            self.gone.insert(StoredGone {
-                service: service.to_owned(),
-                node: name.owner,
-                host: host(&owner),
-                at_ms: now.unix_ms,
-            });
+        if !is_seen || is_given_up || self.is_in_use(node, service) {
+            return;
+        }
+
+        let at_ms = stopped_ms.unwrap_or(now.unix_ms);
+        let end =
+            StoredGone { service: service.to_owned(), node: name.owner, host: host(&owner), at_ms, rebooted_ms: None };
+        if stopped_ms.is_some() {
+            self.reboots.insert(end);
+        } else if !is_drained(&owner) {
+            self.gone.insert(end);
         }
     }
 
@@ -260,6 +287,7 @@ impl Services {
         let Some(service) = service_of(new) else { return };
         if old.is_none_or(|old| service_of(old) != Some(service) || old.state != new.state) {
             self.gone.remove(service);
+            self.reboots.remove(service);
         }
     }
 
@@ -312,14 +340,12 @@ impl Services {
     /// Forgets what no longer holds. Comes before each question.
     pub(in crate::agent) fn review(&mut self, node: &Node, now: Now) {
         self.down_since_ms.retain(|id, _| node.member(*id).is_none_or(|member| member.status == Status::Down));
-        let mut known: Option<Vec<KnownMember>> = None;
+        // Some seconds after its start, a node lists the members that only its disk knows.
+        let known = LazyCell::new(|| node.known_members());
+        let is_forgotten = |id: NodeId| known.iter().all(|known| known.meta.head.owner != id);
         for Recalled { stored, is_confirmed } in self.recalled.values_mut().flatten() {
             let is_over = match node.member(stored.node) {
-                // Some seconds after its start, a node lists the members that only its disk knows.
-                None => known
-                    .get_or_insert_with(|| node.known_members())
-                    .iter()
-                    .all(|known| known.meta.head.owner != stored.node),
+                None => is_forgotten(stored.node),
                 Some(owner) if owner.status == Status::Left => true,
                 Some(owner) if owner.status == Status::Down => {
                     *is_confirmed = true;
@@ -335,6 +361,7 @@ impl Services {
                             node: stored.node,
                             host: host(&owner),
                             at_ms: owner.since_ms,
+                            rebooted_ms: None,
                         });
                     }
                     true
@@ -350,7 +377,19 @@ impl Services {
         });
 
         let is_in_use = |service: &str| self.by_name.get(service).is_some_and(|service| service.is_in_use(node));
-        self.gone.tidy(now.unix_ms, |service| is_in_use(service) || self.recalled.contains_key(service));
+        let is_back = |service: &str| is_in_use(service) || self.recalled.contains_key(service);
+        let whereabouts = |id| match node.member(id) {
+            _ if node.removal(id).is_some() => Whereabouts::GivenUp,
+            None if is_forgotten(id) => Whereabouts::GivenUp,
+            Some(owner) if owner.status.is_up() && !is_shutting_down(&owner) && !is_drained(&owner) => {
+                Whereabouts::Back
+            }
+            _ => Whereabouts::Away,
+        };
+        for gone in self.reboots.review(now.unix_ms, is_back, whereabouts) {
+            self.gone.insert(gone);
+        }
+        self.gone.tidy(now.unix_ms, is_back);
     }
 
     /// Since when a member that is down has been so.
@@ -384,22 +423,29 @@ impl Services {
             down.sort_by_cached_key(|stored| self.by_name.get(stored.service.as_str()).is_some_and(is_served));
             down.truncate(DOWN_MAX);
         }
-        Outages { down, gone: self.gone().into_iter().cloned().collect() }
+        let gone = self.gone().into_iter().cloned().collect();
+        Outages { down, gone, awaited: self.reboots.awaited().cloned().collect() }
     }
 
     pub(in crate::agent) fn is_empty(&self) -> bool {
-        self.by_name.is_empty() && self.recalled.is_empty() && self.gone.is_empty()
+        self.by_name.is_empty() && self.recalled.is_empty() && self.gone.is_empty() && self.reboots.is_empty()
     }
 
     /// Whether a service can be down or gone.
     pub(in crate::agent) fn has_monitored(&self) -> bool {
         let has_some = |service: &Service| service.monitored_owners().next().is_some();
-        !self.recalled.is_empty() || !self.gone.is_empty() || self.by_name.values().any(has_some)
+        let remembers_some = !self.recalled.is_empty() || !self.gone.is_empty() || !self.reboots.is_empty();
+        remembers_some || self.by_name.values().any(has_some)
     }
 
     /// The latest comes first.
-    pub(in crate::agent) fn gone(&self) -> Vec<&StoredGone> {
+    pub(in crate::agent) fn gone(&self) -> Vec<&Ended> {
         self.gone.list()
+    }
+
+    /// The services that are still missing a minute after the reboot of their node, and are not gone yet.
+    pub(in crate::agent) fn not_back(&self, now: Now) -> impl Iterator<Item = &Ended> {
+        self.reboots.not_back(now.unix_ms)
     }
 
     /// A service that is gone has a tally, too, if it still has endpoints that are not in use.
@@ -483,7 +529,7 @@ mod tests {
     fn counted(changes: &str, absence: Option<Absence>, asked: u64) -> &'static str {
         let at = |second: u64| Instant::ZERO + Duration::from_secs(second);
         let name = EndpointName { network: NetworkId::HOST, owner: OWNER, id: EndpointId::from_bytes([2; 16]) };
-        let mut services = Services::new(START, Outages::default());
+        let mut services = Services::new(Delays { start: START, reboot: REBOOT }, Outages::default());
         let mut old = None;
         for change in changes.split(", ") {
             let (second, word) = change.split_once(' ').unwrap();

@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 
 use gossipd::cli::table::printable;
 
-use crate::api::{GoneService, RegisteredService, RegisteredState, ServiceRow, ServicesReport, ServicesStatus};
+use crate::api::{
+    ContainerState, GoneService, RegisteredService, RegisteredState, ServiceRow, ServicesReport, ServicesStatus,
+};
 use crate::client::{Client, ClientError};
 use crate::sentences::on_lines;
 
@@ -29,7 +31,7 @@ pub(crate) fn in_state(report: &ServicesReport, state: RegisteredState) -> impl 
     report.registered.iter().flatten().filter(move |service| service.state == state)
 }
 
-/// A row or a service that is gone.
+/// A row, or a service that waits, is not back or is gone.
 struct Listed<'a> {
     state: &'static str,
     name: &'a str,
@@ -42,13 +44,24 @@ fn listed(report: &ServicesReport) -> Vec<Listed<'_>> {
         let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
         Listed { state: state.word(), name, what, remedy }
     });
-    let gone = report.gone.iter().map(|GoneService { name, what, remedy, .. }| Listed {
-        state: "gone",
-        name,
-        what,
-        remedy: printable(remedy),
-    });
-    rows.chain(gone).collect()
+    let mut all: Vec<_> = rows.collect();
+
+    for service in report.containers.iter().flatten() {
+        // After a minute, the row of the service gives the reason.
+        let has_row = matches!(service.state, ContainerState::Down | ContainerState::Short);
+        if let Some(waiting) = &service.waiting
+            && !has_row
+        {
+            let remedy = printable(&waiting.remedy);
+            all.push(Listed { state: "waiting", name: &service.name, what: &waiting.what, remedy });
+        }
+    }
+    for (state, ended) in [("not back", &report.not_back), ("gone", &report.gone)] {
+        for GoneService { name, what, remedy, .. } in ended {
+            all.push(Listed { state, name, what, remedy: printable(remedy) });
+        }
+    }
+    all
 }
 
 /// The summary and the rows. Empty in a cluster without services. `is_apart`: an empty line comes first.

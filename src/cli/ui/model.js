@@ -12,7 +12,7 @@ import { natural } from "./words.js";
 
 /** The states of nodes, services and endpoints, the worst first. */
 const RANKS = new Map([
-  "down", "gone", "ended", "unhealthy", "suspect", "short", "degraded", "stuck", "update paused", "disk fails", "indirect", "rolled-back",
+  "down", "gone", "ended", "unhealthy", "suspect", "short", "waiting", "degraded", "stuck", "update paused", "disk fails", "indirect", "rolled-back",
   "starting", "drained", "paused", "disabled", "exempt", "unknown", "ready", "usable", "running", "complete", "left",
 ].map((state, rank) => [state, rank]));
 
@@ -147,7 +147,10 @@ function readServices(instances) {
   };
   for (const instance of instances) if (instance.endpoint.service) service(instance.endpoint.service.name).instances.push(instance);
   for (const row of polled.services?.rows ?? []) service(row.name).rows.push(row);
-  for (const gone of polled.services?.gone ?? []) service(gone.name).gone = gone;
+  for (const { name, state, waiting } of polled.services?.containers ?? []) {
+    if (waiting && !["down", "short"].includes(state)) service(name).rows.unshift({ ...waiting, name, state: "waiting", finding: null });
+  }
+  for (const gone of [...polled.services?.not_back ?? [], ...polled.services?.gone ?? []]) service(gone.name).gone = gone;
   for (const registered of polled.services?.registered ?? []) service(registered.name).registered = registered;
 
   for (const known of services.values()) {
