@@ -8,6 +8,7 @@ use testkit::released::recorded::{is_before, read, versions};
 use crate::cluster::{Cluster, Running, present_programs, unmet_requirement, wait_for};
 use crate::engine::{Engine, Swarm, pack};
 use crate::skip::skip;
+use crate::three_hosts::on_three_machines;
 
 #[test]
 fn slot_that_no_node_takes_names_the_limit_and_status_names_a_program_that_keeps_failing() {
@@ -42,6 +43,41 @@ fn slot_that_no_node_takes_names_the_limit_and_status_names_a_program_that_keeps
     });
     assert!(status.contains("'docker service logs --tail 20 shop'") && !status.contains("/private"), "{status}");
     assert!(swarm.docker("service logs --tail 20 shop 2>&1").contains("/private"));
+}
+
+#[test]
+fn status_names_a_database_that_waits_for_a_dead_machine_and_the_api_a_slow_crash_loop() {
+    on_three_machines(present_programs(), |machines| {
+        let [first, second, _] = machines else { panic!("no three machines") };
+        let create = "service create --detach --no-resolve-image --constraint";
+        first
+            .swarm
+            .docker(&format!("{create} node.hostname==swarm1 --name shop small sh -c '/bin/busybox sleep 15; exit 1'"));
+        first.swarm.docker(&format!(
+            "{create} node.hostname==swarm2 --name ledger --mount source=ledger,target=/data small sleep 1000"
+        ));
+        let wait_for_service = |name: &str, holds: fn(&Value) -> bool| {
+            wait_for(name, || {
+                let text = first.sh("gossipctl status --format json");
+                let status: Value = serde_json::from_str(&text).unwrap_or_default();
+                let mut all = status["services"]["containers"].as_array().into_iter().flatten();
+                all.find(|service| service["name"] == name && holds(service)).cloned().ok_or(text)
+            })
+        };
+        wait_for_service("ledger", |ledger| ledger["serving"] == 1);
+
+        second.power_off();
+        let status = first.wait_for_text("gossipctl status", "1 task waits for swarm2, which is down");
+        assert!(status.contains("\nwaiting   ledger   0 of 1 tasks"), "{status}");
+        wait_for_service("ledger", |ledger| ledger["waiting"]["is_outage"] == true);
+        second.boot();
+        wait_for_service("ledger", |ledger| ledger["serving"] == 1 && ledger["waiting"].is_null());
+
+        let shop = wait_for_service("shop", |shop| shop["state"] == "short" && shop["crash_loop"].is_object());
+        assert!(shop["crash_loop"]["what"].as_str().unwrap().ends_with("exit code 1"), "{shop}");
+        first.swarm.docker("service scale --detach shop=0");
+        wait_for_service("shop", |shop| shop["crash_loop"].is_null() && shop["is_stable"] == true);
+    });
 }
 
 /// Whether a page of metrics has what a line of a recorded page has. The page has the service `web` in place of the recorded services.
