@@ -294,7 +294,7 @@ fn damaged_files_that_a_start_does_not_need_advise_no_restore_and_are_replaced()
     wait_for_services(node, "");
 
     add(node, "queue", &[]);
-    node.ctl(&["endpoint", "rm", "queue"]).ok();
+    remove_by_api(node, "queue");
     node.ctl(&["metadata", "rack=7"]).ok();
     for (file, effect, remedy) in files {
         node.wait_for_log(&[file, effect, remedy]);
