@@ -88,6 +88,8 @@ async function playNight(cluster) {
     [4, () => web.node3(503)],
     [3, () => web.node3(200)],
     [0.3, () => ctl("node1", "node", "drain", "--wait", "--reason", "kernel update", "node5")],
+    // The endpoint of a notifier is no change by an operator.
+    [0.25, () => ctl("node1", "endpoint", "set", "--network", "host", "--task", "notify.ops", "--address", "192.0.2.1/32", "--state", "disabled")],
     [0.2, () => db(500)],
     [0, async () => { await act("node4", "kill"); await recorded("node node4", "down"); }],
   ]);

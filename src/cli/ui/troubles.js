@@ -188,7 +188,11 @@ export function troublesOf(model) {
  */
 function changeBefore(at) {
   const end = countUntil(at);
-  const earlier = log.entries.slice(Math.max(end - BEFORE_ENTRIES_MAX, countUntil(at - BEFORE_MS_MAX)), end).reverse();
+  // A notifier keeps its state in a disabled endpoint, which comes and goes with its process.
+  /** @param {Entry} entry */
+  const isOfNotifier = ({ kind, what, services }) => kind === "endpoint" && what.startsWith("endpoint notify.") && !services?.length;
+  const entries = log.entries.slice(Math.max(end - BEFORE_ENTRIES_MAX, countUntil(at - BEFORE_MS_MAX)), end);
+  const earlier = entries.filter(entry => !isOfNotifier(entry)).reverse();
   /** @param {Entry} entry */
   const isDeliberate = ({ kind, state, at: changed }) =>
     ["setting", "register"].includes(kind) || (kind === "endpoint" && (state === "disabled" || (state === "gone" && changed < at)));
