@@ -52,6 +52,7 @@ mod maintenance;
 mod monitoring;
 mod networks;
 mod notify;
+mod notify_incidents;
 mod obstacles;
 mod package;
 mod package_upgrade;

@@ -68,8 +68,12 @@ impl Inbox {
         let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok()).unwrap_or(0);
         let mut body = String::new();
         reader.take(length).read_to_string(&mut body)?;
-        let status = if self.accept(head, body) { 200 } else { 500 };
-        write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+        let status = match () {
+            () if head.starts_with("POST /moved") => 301,
+            () if self.accept(head, body) => 200,
+            () => 500,
+        };
+        write!(stream, "HTTP/1.1 {status} X\r\nLocation: /\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
     }
 
     fn smtp(&self, mut stream: &TcpStream) -> std::io::Result<()> {
@@ -107,7 +111,7 @@ impl Inbox {
 }
 
 /// A notifier without patience, whose command is a shell script.
-fn notifier(node: &Node, options: &[&str], script: &str) -> Command {
+pub(crate) fn notifier(node: &Node, options: &[&str], script: &str) -> Command {
     let mut command =
         node.ctl_command(&[&["notify", "--for", "1s"], options, &["ops", "--", "sh", "-c", script]].concat());
     command.stdout(Stdio::null()).env("no_proxy", "*");
@@ -116,7 +120,7 @@ fn notifier(node: &Node, options: &[&str], script: &str) -> Command {
 
 /// The messages that `cat` has appended to a file.
 #[track_caller]
-fn wait_for_messages(file: &Path, count: usize) -> Vec<Value> {
+pub(crate) fn wait_for_messages(file: &Path, count: usize) -> Vec<Value> {
     wait_for(&format!("{count} messages"), || {
         let text = fs::read_to_string(file).unwrap_or_default();
         let messages = Vec::from_iter(text.lines().filter_map(|line| serde_json::from_str(line).ok()));
@@ -126,7 +130,7 @@ fn wait_for_messages(file: &Path, count: usize) -> Vec<Value> {
 
 /// All messages, once one of them has this name in this section.
 #[track_caller]
-fn wait_for_entry(file: &Path, section: &str, name: &str) -> Vec<Value> {
+pub(crate) fn wait_for_entry(file: &Path, section: &str, name: &str) -> Vec<Value> {
     wait_for(&format!("{name} in {section}"), || {
         let messages = wait_for_messages(file, 0);
         let mut entries = messages.iter().flat_map(|message| message[section].as_array().unwrap());
@@ -134,7 +138,7 @@ fn wait_for_entry(file: &Path, section: &str, name: &str) -> Vec<Value> {
     })
 }
 
-fn end_service(node: &Node, name: &str) {
+pub(crate) fn end_service(node: &Node, name: &str) {
     node.ctl(&["endpoint", "add", "--port", "80", "--task", "doomed", "--wait", name]).ok();
     assert_eq!(node.post("/v1/endpoints/doomed/remove?wait=10s", "").status, 200);
 }
@@ -221,6 +225,37 @@ fn heartbeat_runs_only_when_the_daemon_answers() {
     wait_for_messages(&beats, 1);
     wait_for_output(&node, &["status"], "the heartbeat command of 'gossipctl notify ops' fails (exit status: 3)");
     assert!(wait_for_messages(&file, 2)[1]["subject"].as_str().unwrap().ends_with(" works again"));
+}
+
+#[test]
+fn command_that_cannot_be_executed_is_a_finding_from_the_start_and_the_advice_repairs_it() {
+    let node = one_node();
+    let file = node.dir().join("ops");
+    let recipe = file.to_str().unwrap();
+    let _notifier = Running::start(&mut node.ctl_command(&["notify", "ops", "--", recipe]));
+    let is_reported = |reason: &str| {
+        wait_for_output(&node, &["status", "--format", "json"], reason);
+        node.ctl(&["notify", "--test", "ops", "--", recipe]).fails(1, &[reason])
+    };
+    let follow_advice = |error: String| {
+        let advice = error.split('\'').find(|part| part.ends_with(" FILE")).unwrap().replace("FILE", recipe);
+        Output::of(command("sh").args(["-c", &advice])).ok();
+    };
+
+    is_reported("its file does not exist");
+    fs::write(&file, "true\n").unwrap();
+    follow_advice(is_reported("its file is not executable"));
+    is_reported("does not begin with a line such as #!/bin/sh");
+    fs::write(&file, "#!/no/such/shell\n").unwrap();
+    is_reported("the interpreter in its first line does not exist");
+    fs::write(&file, "#!/usr/bin/env sh\r\ntrue\r\n").unwrap();
+    follow_advice(is_reported("CRLF"));
+
+    node.ctl(&["notify", "--test", "ops", "--", recipe]).ok();
+    wait_for("the finding to clear", || {
+        let text = node.ctl(&["status"]).stdout;
+        if text.contains("program-report") { Err(text) } else { Ok(()) }
+    });
 }
 
 #[test]
@@ -344,8 +379,16 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
     let [ntfy, chat, mail] = recipes.collect::<Vec<_>>()[..] else { panic!("the guide has three recipes") };
     let deliver = |recipe: &str, scheme: &str, inbox: Inbox| {
         let url = recipe.split_whitespace().find(|word| word.starts_with("url=")).unwrap();
-        let script = recipe.replace(url, &format!("url={scheme}://{}", inbox.addr));
+        // What a user pastes may have characters of the shell.
+        let address = url.trim_start_matches("url=").trim_matches('\'');
+        let with_path = |path: &str| {
+            recipe.replace(address, &format!("{scheme}://{}{path}", inbox.addr)).replace("YOUR-PASSWORD", "a b$c")
+        };
+        let script = with_path(if scheme == "http" { "/key?a=1&b=$c" } else { "" });
         assert_eq!(script.matches("://").count(), 1, "{script}");
+        if scheme == "http" {
+            Output::of(&mut notifier(&node, &["--test"], &with_path("/moved"))).fails(1, &["the command has failed"]);
+        }
 
         inbox.refuse(Some(""));
         Output::of(&mut notifier(&node, &["--test"], &script)).fails(1, &["the command has failed"]);
@@ -355,6 +398,7 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
         let mut command = node.ctl_command(&["notify", "--for", "1s", &name, "--", "sh", "-c", &script]);
         let _notifier = Running::start(command.env("no_proxy", "*").stdout(Stdio::null()));
         let delivery = inbox.wait_for(1).remove(0);
+        assert!(scheme != "http" || delivery.head.starts_with("POST /key?a=1&b=$c "), "{delivery:?}");
         (format!("{name}: service a/?b? is down"), delivery)
     };
     let reason = ": a  Bcc: x?example.org . (http://127.0.0.1?'b') ?(id) (?channel) ?all ?x?\n";
@@ -369,7 +413,8 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
     let (subject, Delivery { head, body, .. }) = deliver(mail, "smtp", Inbox::start(Inbox::smtp));
     let (headers, text) = body.split_once("\n\n").unwrap();
     assert!(head.contains("RCPT TO:<ops@example.org>") && text.contains(reason), "{head}{body}");
-    assert!(headers.lines().count() == 5 && headers.contains(&format!("\nSubject: {subject}\n")), "{body}");
+    assert!(headers.lines().count() == 6 && headers.contains(&format!("\nSubject: {subject}\n")), "{body}");
+    assert!(headers.lines().any(|line| line.starts_with("Message-ID: <") && line.ends_with("@example.org>")), "{body}");
 }
 
 #[test]
@@ -379,6 +424,8 @@ fn unit_runs_a_notifier_with_the_options_of_its_example() {
     let line = value("ExecStart=/usr/bin/gossipctl ").replace("$OPTIONS", &format!("--test {}", value(" OPTIONS=")));
     let line = line.replace("-- /etc/gossipd/notify/%i", "-- cat").replace("%i", "ops");
     assert!(one_node().ctl(&Vec::from_iter(line.split(' '))).ok().contains("ops: test from a"));
+    // Only with this key does systemd set $HOME, which a recipe has under `--test`.
+    assert_eq!(value("User="), "root");
 }
 
 /// The night's messages, which have to be exactly the expected ones.

@@ -1,4 +1,4 @@
-//! When to send which message: [`decide`]. Pure; times are durations since the start of the notifier.
+//! When to send which message: [`decide`]. Pure; times are those of the notifier's clock: the Unix time of its start, plus its age.
 //!
 //! Notifiers elect no sender. Each follows all troubles itself, and lists in its post those that have been told. A change is *due*
 //! when it has lasted for `--for`, and [`TURN`] later for each notifier that is ahead. By then such a notifier has usually told
@@ -7,9 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::look::{Absence, Key, Kind, Look, Standing, Trouble};
-use super::post::{Peer, Post, TOLD_MAX, digest};
-use crate::record::{NodeId, Status};
+use super::absence::{self, Absence};
+use super::classes::Kind;
+use super::look::{Look, Standing};
+use super::post::{BEGUN_MAX, Peer, Post, TOLD_MAX, digest};
+use super::reboots::{self, Reboots};
+use super::troubles::{Key, Trouble, View};
 
 /// The lead of a notifier over the next one. It covers [`GATHER`], and the pauses between their looks.
 const TURN: Duration = Duration::from_secs(8);
@@ -17,10 +20,8 @@ const TURN: Duration = Duration::from_secs(8);
 const GATHER: Duration = Duration::from_secs(5);
 /// The end of a trouble waits so long for services of its nodes that are still starting.
 const START: Duration = Duration::from_secs(60);
-/// A daemon may be away, isolated or unsynced for so long, as in a restart.
-const BLIND: Duration = Duration::from_secs(15);
-/// The time for a reboot.
-const SHUTDOWN: Duration = Duration::from_secs(5 * 60);
+/// Two estimates of a begin that differ by less are the same. So the post does not change with each look.
+const JITTER: Duration = Duration::from_secs(5);
 /// How long a trouble has to be over, by the number of its recent ends. So flapping reads as one long trouble.
 const CALM: [Duration; 4] = [Duration::ZERO, Duration::ZERO, Duration::from_secs(5 * 60), Duration::from_secs(30 * 60)];
 /// An end is recent for so long.
@@ -35,6 +36,17 @@ pub(super) struct Settings {
     /// `--for`.
     pub patience: Duration,
     pub repeat: Duration,
+    pub wants_warnings: bool,
+    /// Divides the waits of a minute or more. It is 1 except in tests.
+    pub speedup: u32,
+}
+
+impl Settings {
+    /// How long a trouble has to last.
+    fn delay(self, kind: Kind) -> Duration {
+        let speedup = if kind == Kind::Daemon { 1 } else { self.speedup };
+        self.patience.max(kind.delay() / speedup)
+    }
 }
 
 /// A trouble in a message.
@@ -43,8 +55,9 @@ pub(super) struct Item {
     pub key: Key,
     /// For a trouble that has ended, with the predicate of its end.
     pub trouble: Trouble,
-    /// As far as this notifier has seen.
     pub lasted: Duration,
+    /// Otherwise it may have lasted longer.
+    pub is_begin_known: bool,
     /// The present look shows it.
     pub is_known: bool,
 }
@@ -67,6 +80,7 @@ struct Record {
     /// `None`: it is seen now.
     absence: Option<Absence>,
     begun: Duration,
+    is_begin_known: bool,
     /// Since when it has been over, if it is.
     ended: Duration,
     /// The begin, moved forward by the times that do not count for `--for`. So a crash loop adds up.
@@ -80,22 +94,18 @@ struct Record {
     listed_by: BTreeSet<u64>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Shutdown {
-    announced: Duration,
-    /// The node has not returned yet.
-    lasts: bool,
-}
-
 /// What a notifier keeps between two looks.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     records: BTreeMap<Key, Record>,
     /// The number of recent ends of a trouble, and the time of the last end.
     ends: BTreeMap<Key, (usize, Duration)>,
-    shutdowns: BTreeMap<NodeId, Shutdown>,
-    /// Digests in the post of the process before this one that have no record yet.
-    inherited: BTreeSet<u32>,
+    reboots: Reboots,
+    /// The post of the process before this one, without the digests that have a record by now.
+    inherited: Post,
+    sees_services: bool,
+    saw_services: bool,
+    started: Duration,
     /// Digests in the posts of instances that are about an earlier outage. A notifier that hangs must not hide the next outage.
     spent: BTreeSet<(u64, u32)>,
     /// The number of messages in the last post of each instance.
@@ -115,13 +125,23 @@ pub(super) fn decide(
     look: &Look,
     peers: &[Peer],
 ) -> Option<News> {
-    memory.follow_shutdowns(now, look);
-    memory.adopt(now, look, peers);
-    memory.observe(now, look);
+    memory.sees_services = look.sees_services();
+    memory.saw_services |= memory.sees_services && look.has_containers();
+    let watches = |peer: &Peer| peer.is_live && peer.post.sees_services && !peer.post.is_failing;
+    let view = View {
+        look,
+        wants_warnings: settings.wants_warnings,
+        saw_services: memory.saw_services,
+        is_watched_elsewhere: peers.iter().any(watches),
+    };
+
+    memory.follow_reboots(settings, now, look, peers);
+    memory.adopt(now, &view, peers);
+    memory.observe(settings, now, &view);
     // Without its daemon, a notifier hears no post. Without a sync, it has old posts.
     let peers = if look.standing == Standing::Well { peers } else { &[] };
     if look.standing == Standing::Well {
-        memory.hear(now, peers);
+        memory.hear(now, &view, peers);
     }
     memory.forget(settings, now, peers);
     if now < memory.retry {
@@ -150,17 +170,48 @@ fn wait_for_turn(trouble: &Trouble, peers: &[Peer], knows: impl Fn(&Post) -> boo
 }
 
 impl Record {
-    const fn new(trouble: Trouble, now: Duration) -> Self {
+    fn new(trouble: Trouble, now: Duration) -> Self {
         Self {
+            begun: trouble.begun.unwrap_or(now),
+            is_begin_known: true,
             trouble,
             absence: None,
-            begun: now,
             ended: now,
             counted_from: now,
             is_excused: false,
             told: None,
             is_attempted: false,
             listed_by: BTreeSet::new(),
+        }
+    }
+
+    /// Takes the trouble as the present look shows it.
+    fn update(&mut self, mut trouble: Trouble) {
+        if let Some(begun) = trouble.begun {
+            self.backdate(begun);
+        }
+        // An agent that restarts forgets a crash loop, and a service that has waited for a node returns with it.
+        if trouble.tasks.is_some() {
+            trouble.tasks = trouble.tasks.max(self.trouble.tasks);
+            if trouble.nodes.is_empty() {
+                trouble.nodes = std::mem::take(&mut self.trouble.nodes);
+            }
+        }
+        self.trouble = trouble;
+    }
+
+    /// A daemon or an agent that restarts counts anew, so the earliest begin is the true one.
+    fn backdate(&mut self, begun: Duration) {
+        if begun + JITTER < self.begun {
+            self.begun = begun;
+        }
+    }
+
+    /// Takes the begin that a post has for it.
+    fn take_begin(&mut self, post: &Post, digest: u32) {
+        if let Some(begun) = post.begun.get(&digest) {
+            self.backdate(Duration::from_secs(*begun));
+            self.is_begin_known = true;
         }
     }
 
@@ -175,53 +226,79 @@ impl Record {
 }
 
 impl Memory {
+    pub(super) fn new(started: Duration) -> Self {
+        Self { started, looked: started, ..Self::default() }
+    }
+
     /// The post of this notifier, without the fields that only its caller knows.
     pub(super) fn post(&self) -> Post {
-        let shared = self.records.iter().filter(|(_, record)| record.told.is_some() && !record.trouble.is_own);
-        let digests = shared.map(|(key, _)| digest(key)).chain(self.inherited.iter().copied());
-        let mut told: Vec<_> = digests.take(TOLD_MAX).collect();
-        told.sort_unstable();
-        Post { is_failing: self.failures > 0, messages: self.messages, told, ..Post::default() }
+        let told = || self.records.iter().filter(|(_, record)| record.told.is_some());
+        let digests = |is_own: bool, inherited: &[u32]| {
+            let listed = told().filter(|(_, record)| record.trouble.is_own == is_own).map(|(key, _)| digest(key));
+            let mut digests: Vec<_> = listed.chain(inherited.iter().copied()).take(TOLD_MAX).collect();
+            digests.sort_unstable();
+            digests
+        };
+        let known = told().filter(|(_, record)| record.is_begin_known);
+        let begun = known.map(|(key, record)| (digest(key), record.begun.as_secs()));
+        Post {
+            is_failing: self.failures > 0,
+            messages: self.messages,
+            told: digests(false, &self.inherited.told),
+            own: digests(true, &self.inherited.own),
+            begun: begun.chain(self.inherited.begun.clone()).take(BEGUN_MAX).collect(),
+            sees_services: self.sees_services,
+            saw_services: self.saw_services,
+            shutdowns: self.reboots.to_share(self.looked),
+            ..Post::default()
+        }
     }
 
     /// Takes over the open alerts of the process before this one, so that they are resolved, and not sent again.
-    pub(super) fn inherit(&mut self, former: &Post) {
-        self.inherited.extend(&former.told);
+    pub(super) fn inherit(&mut self, former: Post) {
+        self.saw_services |= former.saw_services;
+        self.inherited = former;
     }
 
-    /// Whether the next look should have [`Look::containers`].
-    pub(super) fn lacks_names(&self) -> bool {
-        !self.inherited.is_empty()
+    /// Whether the next look should have [`Look::stored_services`].
+    pub(super) const fn lacks_names(&self) -> bool {
+        !self.inherited.told.is_empty()
     }
 
     /// Gives each inherited digest its record. After an upgrade, the daemon may need minutes to see the trouble again, or it may be over.
-    fn adopt(&mut self, now: Duration, look: &Look, peers: &[Peer]) {
-        if self.inherited.is_empty() {
+    fn adopt(&mut self, now: Duration, view: &View<'_>, peers: &[Peer]) {
+        if self.inherited.told.is_empty() && self.inherited.own.is_empty() {
             return;
         }
 
-        let mut candidates = look.troubles();
-        if look.standing == Standing::Well {
-            for (key, trouble) in look.possible_troubles() {
+        let mut candidates = view.troubles();
+        if view.look.standing == Standing::Well {
+            for (key, trouble) in view.possible_troubles() {
                 // A post also survives a reboot. Meanwhile another notifier may have resolved the alert.
-                let is_resolved_by = |Peer { post, is_live, .. }: &Peer| {
-                    *is_live
-                        && post.messages > 0
-                        && (post.is_manager || !trouble.is_of_tasks)
-                        && !post.lists(digest(&key))
+                let has_resolved = |Peer { post, is_live, .. }: &Peer| {
+                    let is_seen =
+                        !trouble.is_own && !key.kind.is_warning() && (post.is_manager || trouble.tasks.is_none());
+                    *is_live && is_seen && post.messages > 0 && !post.lists(digest(&key))
                 };
-                if !peers.iter().any(is_resolved_by) {
+                if !peers.iter().any(has_resolved) {
                     candidates.entry(key).or_insert(trouble);
                 }
             }
         }
         for (key, trouble) in candidates {
-            if self.inherited.remove(&digest(&key)) {
-                self.records.entry(key).or_insert_with(|| Record::new(trouble, now)).told = Some(now);
-            }
+            let digest = digest(&key);
+            let listed = if trouble.is_own { &mut self.inherited.own } else { &mut self.inherited.told };
+            let Ok(place) = listed.binary_search(&digest) else { continue };
+            listed.remove(place);
+
+            let record = self.records.entry(key).or_insert_with(|| Record::new(trouble, now));
+            record.told = Some(now);
+            record.is_begin_known = false;
+            record.take_begin(&self.inherited, digest);
+            self.inherited.begun.remove(&digest);
         }
-        if look.is_settled {
-            self.inherited.clear();
+        if view.look.is_settled() {
+            self.inherited = Post::default();
         }
     }
 
@@ -247,24 +324,27 @@ impl Memory {
         }
     }
 
-    fn follow_shutdowns(&mut self, now: Duration, look: &Look) {
-        for (id, member) in &look.members {
-            match (self.shutdowns.get_mut(id), member.is_shutting_down()) {
-                (Some(Shutdown { lasts: true, .. }), true) | (None, false) => {}
-                (_, true) => _ = self.shutdowns.insert(*id, Shutdown { announced: now, lasts: true }),
-                // It has returned, and has failed since.
-                (Some(_), false) if member.status == Status::Down => _ = self.shutdowns.remove(id),
-                (Some(shutdown), false) => shutdown.lasts = false,
+    fn follow_reboots(&mut self, settings: Settings, now: Duration, look: &Look, peers: &[Peer]) {
+        let time = reboots::TIME / settings.speedup;
+        // This process may have started with its machine.
+        self.reboots.learn(&std::mem::take(&mut self.inherited.shutdowns), now + time);
+        if now < self.started + YOUTH {
+            for peer in peers.iter().filter(|peer| peer.is_live) {
+                self.reboots.learn(&peer.post.shutdowns, now + time);
             }
         }
-        let may_be_listed = |id: &NodeId| !look.is_settled || look.members.contains_key(id);
-        self.shutdowns
-            .retain(|id, shutdown| now < shutdown.announced + SHUTDOWN || (shutdown.lasts && may_be_listed(id)));
+        self.reboots.follow(now, look, time);
     }
 
-    fn observe(&mut self, now: Duration, look: &Look) {
+    fn observe(&mut self, settings: Settings, now: Duration, view: &View<'_>) {
         let passed = now.saturating_sub(std::mem::replace(&mut self.looked, now));
-        let mut present = look.troubles();
+        let mut present = view.troubles();
+        // The troubles of a cluster that this node has left are no longer its business.
+        if matches!(view.look.standing, Standing::Left | Standing::NoCluster) {
+            self.records.retain(|key, _| present.contains_key(key));
+            self.saw_services = false;
+        }
+
         for (key, record) in &mut self.records {
             let was_over = record.is_over();
             if record.absence.is_some() || record.is_excused {
@@ -272,30 +352,27 @@ impl Memory {
             }
             record.absence = match present.remove(key) {
                 Some(trouble) => {
-                    record.trouble = trouble;
+                    record.update(trouble);
                     None
                 }
-                None => Some(look.absence(key, &record.trouble)),
+                None => Some(absence::of(view, key, &record.trouble, absence::REPORTED_AGAIN / settings.speedup)),
             };
             if !was_over {
                 record.ended = now;
             }
         }
         for (key, trouble) in present {
-            self.records.insert(key, Record::new(trouble, now));
+            let is_begin_known = trouble.begun.is_some() || now >= self.started + JITTER;
+            self.records.insert(key, Record { is_begin_known, ..Record::new(trouble, now) });
         }
 
-        let rebooting = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.announced + SHUTDOWN);
-        let rebooting: Vec<_> = rebooting.map(|(id, _)| id).collect();
-        for record in self.records.values_mut() {
-            let nodes = &record.trouble.nodes;
-            let may_be_anywhere = record.trouble.is_of_tasks;
-            record.is_excused = rebooting.iter().any(|id| may_be_anywhere || nodes.contains(id));
+        for (key, record) in &mut self.records {
+            record.is_excused = record.trouble.is_consequence || self.reboots.excuses(now, key, &record.trouble);
         }
     }
 
     /// Takes over what the other notifiers have told.
-    fn hear(&mut self, now: Duration, peers: &[Peer]) {
+    fn hear(&mut self, now: Duration, view: &View<'_>, peers: &[Peer]) {
         let post_of = |instance: u64| peers.iter().map(|peer| &peer.post).find(|post| post.instance == instance);
         self.spent.retain(|(instance, digest)| post_of(*instance).is_some_and(|post| post.lists(*digest)));
 
@@ -314,6 +391,7 @@ impl Memory {
                     continue;
                 }
                 record.listed_by.insert(post.instance);
+                record.take_begin(post, digest);
                 // Each message names all open troubles.
                 if record.told.is_none() || self.heard.get(&post.instance).is_some_and(|heard| *heard != post.messages)
                 {
@@ -326,8 +404,9 @@ impl Memory {
             self.end(&key, now, peers);
         }
 
-        if now >= YOUTH {
-            let known: BTreeSet<_> = self.records.keys().map(digest).collect();
+        if now >= self.started + YOUTH {
+            let known: BTreeSet<_> =
+                self.records.keys().map(digest).chain(view.doubtful().map(|key| digest(&key))).collect();
             for Peer { post, .. } in peers {
                 self.spent.extend(
                     post.told.iter().filter(|digest| !known.contains(digest)).map(|digest| (post.instance, *digest)),
@@ -368,9 +447,11 @@ impl Memory {
     fn changes(&self, settings: Settings, peers: &[Peer]) -> BTreeMap<Key, Duration> {
         // A node and its services return in one message.
         let mut back_at = BTreeMap::new();
-        for record in self.records.values().filter(|record| record.is_out()) {
+        for (_, record) in self.records.iter().filter(|(key, record)| record.is_out() && !key.kind.is_warning()) {
             let at = match record.absence {
                 Some(Absence::Starting) => Duration::MAX,
+                // A service of containers stays down until its task has started.
+                None if record.trouble.tasks.is_some() => Duration::MAX,
                 Some(Absence::Over(_)) => record.ended + settings.patience,
                 Some(Absence::Unknown) | None => continue,
             };
@@ -384,9 +465,7 @@ impl Memory {
         for (key, record) in &self.records {
             let due = match record.absence {
                 None if record.told.is_none() && !record.is_excused => {
-                    let patience =
-                        if key.kind == Kind::Daemon { settings.patience.max(BLIND) } else { settings.patience };
-                    record.counted_from + patience + wait_for_turn(&record.trouble, peers, |_| true)
+                    record.counted_from + settings.delay(key.kind) + wait_for_turn(&record.trouble, peers, |_| true)
                 }
                 Some(Absence::Over(Some(_))) if record.is_out() => {
                     let own = self.over_at(key, record, settings);
@@ -406,7 +485,7 @@ impl Memory {
             let Some(told) = record.told else { return false };
             let is_mine = record.trouble.is_own || look.standing == Standing::Well;
             let wait = wait_for_turn(&record.trouble, peers, |post| post.lists(digest(key)));
-            is_mine && key.kind != Kind::ServiceGone && !record.is_over() && told + settings.repeat + wait <= now
+            is_mine && key.is_repeated() && !record.is_over() && told + settings.repeat + wait <= now
         })
     }
 
@@ -414,8 +493,13 @@ impl Memory {
         let mut news = News { follows_failure: self.failures > 0, ..News::default() };
         for (key, record) in &self.records {
             let lasted = if record.is_over() { record.ended } else { now }.saturating_sub(record.begun);
-            let mut item =
-                Item { key: key.clone(), trouble: record.trouble.clone(), lasted, is_known: record.absence.is_none() };
+            let mut item = Item {
+                key: key.clone(),
+                trouble: record.trouble.clone(),
+                lasted,
+                is_begin_known: record.is_begin_known,
+                is_known: record.absence.is_none(),
+            };
             match &record.absence {
                 None if is_due(key) => news.new.push(item),
                 Some(Absence::Over(Some(predicate))) if is_due(key) => {
@@ -423,7 +507,7 @@ impl Memory {
                     news.ended.push(item);
                 }
                 Some(Absence::Over(_)) => {}
-                _ if record.told.is_some() && key.kind != Kind::ServiceGone => news.open.push(item),
+                _ if record.told.is_some() && key.is_repeated() => news.open.push(item),
                 _ => {}
             }
         }

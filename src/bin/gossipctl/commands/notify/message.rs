@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::classes::Kind;
 use super::decide::{Item, News};
-use super::look::Kind;
+
 use crate::names::first_names;
 
 /// A phone shows about so much of a subject.
@@ -18,9 +19,10 @@ const NAME_CHARS_MAX: usize = 64;
 const DETAIL_CHARS_MAX: usize = 200;
 /// A subject counts more troubles of one kind, and does not name them.
 const NAMED_MAX: usize = 3;
-/// Lines of a section. Further troubles share a line.
-const LINES_MAX: usize = 5;
-const FURTHER_NAMED_MAX: usize = 20;
+/// With the subject and an empty line, a message fits the 2,000 characters of a chat.
+const TEXT_CHARS_MAX: usize = 2_000 - SUBJECT_CHARS_MAX - 2;
+/// The lines of a section, and the names in the one line of its further troubles. A text takes the first layout that fits.
+const LAYOUTS: [(usize, usize); 4] = [(5, 20), (3, 10), (2, 3), (1, 1)];
 
 /// What the command gets on stdin.
 #[derive(Debug, Serialize)]
@@ -41,6 +43,8 @@ pub(super) struct Message {
 #[derive(Debug, Serialize)]
 struct Entry {
     kind: Kind,
+    /// `outage` or `warning`.
+    severity: &'static str,
     name: String,
     /// Its line in the text.
     text: String,
@@ -49,39 +53,50 @@ struct Entry {
 impl Message {
     pub(super) fn of(news: &News, notifier: &str, host: &str) -> Self {
         let changes = [summary(&news.new), summary(&news.ended)].concat();
+        let is_warning =
+            !news.new.is_empty() && news.new.iter().chain(&news.ended).all(|item| item.key.kind.is_warning());
         let recovery = format!("{} can send again", name(host));
         let subject = match (changes.is_empty(), news.follows_failure) {
+            (false, _) if is_warning => format!("warning: {}", changes.join("; ")),
             (false, _) => changes.join("; "),
             (true, true) => recovery.clone(),
             (true, false) => format!("still wrong: {}", summary(&news.open).join("; ")),
         };
         let begin =
             if news.follows_failure { format!("{recovery}. Its command had failed.\n\n") } else { String::new() };
-        Self::with(&subject, begin, news, notifier, host)
+        Self::with(&subject, &begin, news, notifier, host)
     }
 
     pub(super) fn test(notifier: &str, host: &str) -> Self {
-        let begin = "This is a test. It says nothing about the cluster.\n\n".to_owned();
+        let begin = "This is a test. It says nothing about the cluster.\n\n";
         Self::with(&format!("test from {}", name(host)), begin, &News::default(), notifier, host)
     }
 
-    fn with(subject: &str, mut text: String, news: &News, notifier: &str, host: &str) -> Self {
+    fn with(subject: &str, begin: &str, news: &News, notifier: &str, host: &str) -> Self {
         let new = entries(&news.new, detail);
-        let ended = entries(&news.ended, |item| format!(", after {}", in_words(item.lasted)));
+        let ended = entries(&news.ended, |item| format!(", after {}", duration(item)));
         let open = entries(&news.open, |item| {
             let known = if item.is_known { "" } else { ", as far as known" };
-            format!(", for {}{known}", in_words(item.lasted))
+            format!(", for {}{known}", duration(item))
         });
-        for (title, entries) in [("New", &new), ("Ended", &ended), ("Still wrong", &open)] {
-            section(&mut text, title, entries);
-        }
 
         let command = match news.new.iter().chain(&news.open).find(|item| item.key.kind == Kind::Daemon) {
             Some(_) => "gossipctl status || systemctl status gossipd",
             None if news.new.is_empty() && news.open.is_empty() && !news.ended.is_empty() => "gossipctl history",
             None => "gossipctl status",
         };
-        let _ = write!(text, "On {}, type: {command}", name(host));
+        let mut text = String::new();
+        for layout in LAYOUTS {
+            begin.clone_into(&mut text);
+            for (title, entries) in [("New", &new), ("Ended", &ended), ("Still wrong", &open)] {
+                section(&mut text, title, entries, layout);
+            }
+            let _ = write!(text, "On {}, type: {command}", name(host));
+            if text.chars().count() <= TEXT_CHARS_MAX {
+                break;
+            }
+        }
+
         let subject = cut(&format!("{notifier}: {subject}"), SUBJECT_CHARS_MAX);
         Self { subject, text, notifier: notifier.to_owned(), node: host.to_owned(), command, new, ended, open }
     }
@@ -91,9 +106,11 @@ impl Message {
 const fn nouns(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Daemon => ("gossipd on", "daemons"),
-        Kind::NodeDown => ("node", "nodes"),
+        Kind::NodeDown | Kind::NodeStorage => ("node", "nodes"),
+        Kind::ServicesUnwatched | Kind::ServicesUnknown => ("manager", "managers"),
+        Kind::FindingWarning => ("finding", "findings"),
         Kind::Finding => ("problem", "problems"),
-        Kind::ServiceDown | Kind::ServiceGone => ("service", "services"),
+        Kind::ServiceDown | Kind::ServiceGone | Kind::UpdateFailed | Kind::ServiceShort => ("service", "services"),
     }
 }
 
@@ -112,6 +129,7 @@ fn summary(items: &[Item]) -> Vec<String> {
         let plural = match predicate.split_once(' ') {
             Some(("is", rest)) => format!("are {rest}"),
             Some(("has", rest)) => format!("have {rest}"),
+            Some(("needs", rest)) => format!("need {rest}"),
             _ => predicate.clone(),
         };
         match names.len() {
@@ -128,7 +146,8 @@ fn entries(items: &[Item], rest: impl Fn(&Item) -> String) -> Vec<Entry> {
         let Item { key, trouble, .. } = item;
         let text =
             format!("{} {} {}{}", nouns(key.kind).0, name(&trouble.name), harmless(&trouble.predicate), rest(item));
-        Entry { kind: key.kind, name: trouble.name.clone(), text }
+        let severity = if key.kind.is_warning() { "warning" } else { "outage" };
+        Entry { kind: key.kind, severity, name: trouble.name.clone(), text }
     };
     items.iter().map(entry).collect()
 }
@@ -140,19 +159,24 @@ fn detail(item: &Item) -> String {
     }
 }
 
-fn section(text: &mut String, title: &str, entries: &[Entry]) {
+fn section(text: &mut String, title: &str, entries: &[Entry], (lines_max, further_max): (usize, usize)) {
     if entries.is_empty() {
         return;
     }
     let _ = writeln!(text, "{title}:");
-    for entry in entries.iter().take(LINES_MAX) {
+    for entry in entries.iter().take(lines_max) {
         let _ = writeln!(text, "- {}", entry.text);
     }
-    let further: Vec<_> = entries.iter().skip(LINES_MAX).map(|entry| name(&entry.name)).collect();
+    let further: Vec<_> = entries.iter().skip(lines_max).map(|entry| name(&entry.name)).collect();
     if !further.is_empty() {
-        let _ = writeln!(text, "- also {}", first_names(&further, FURTHER_NAMED_MAX));
+        let _ = writeln!(text, "- also {}", first_names(&further, further_max));
     }
     text.push('\n');
+}
+
+fn duration(item: &Item) -> String {
+    let bound = if item.is_begin_known { "" } else { "at least " };
+    format!("{bound}{}", in_words(item.lasted))
 }
 
 fn in_words(time: Duration) -> String {
@@ -194,25 +218,42 @@ fn harmless(text: &str) -> String {
     replaced.collect()
 }
 
+/// Cuts after a word, and outside of quotes: half of a command may do something else than the whole.
 fn cut(text: &str, chars_max: usize) -> String {
     if text.chars().count() <= chars_max {
         return text.to_owned();
     }
-    text.chars().take(chars_max.saturating_sub(3)).chain("...".chars()).collect()
+
+    let head: String = text.chars().take(chars_max.saturating_sub(3)).collect();
+    let mut end = None;
+    let mut is_quoted = false;
+    let mut before = ' ';
+    for (at, letter) in head.char_indices() {
+        match letter {
+            // An apostrophe within a word opens no quote.
+            '\'' => is_quoted = matches!(before, ' ' | '('),
+            ' ' if !is_quoted => end = Some(at),
+            _ => {}
+        }
+        before = letter;
+    }
+    // One long word is a name.
+    let end = end.unwrap_or(if is_quoted { 0 } else { head.len() });
+    format!("{}...", head.get(..end).unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::look::{Key, Trouble};
+    use super::super::troubles::{Key, Trouble};
     use super::*;
 
     fn item(kind: Kind, name: &str, predicate: &str, detail: &str) -> Item {
         let (name, predicate, detail) = (name.to_owned(), predicate.to_owned(), detail.to_owned());
         let key = Key { kind, id: name.clone() };
-        let trouble = Trouble { name, predicate, detail, nodes: Vec::new(), is_own: false, is_of_tasks: false };
-        Item { key, trouble, lasted: Duration::from_secs(300), is_known: true }
+        let trouble = Trouble { name, predicate, detail, ..Trouble::default() };
+        Item { key, trouble, lasted: Duration::from_secs(300), is_begin_known: true, is_known: true }
     }
 
     #[test]
@@ -245,6 +286,31 @@ mod tests {
 
         On swarm1, type: gossipctl status
         ");
+    }
+
+    #[test]
+    fn long_detail_keeps_a_command_whole_or_leaves_it_out() {
+        let command = "'docker service update --label-rm tier --detach shop'";
+        let mut kept = 0;
+        for words in 0..60 {
+            let long = format!("the node's {}fails; run {command} {}", "task ".repeat(words), "here ".repeat(50));
+            let text = detail(&item(Kind::ServiceDown, "shop", "is down", &long));
+            assert!(text.contains(command) || !text.contains("'d"), "{text}");
+            assert!(text.ends_with("...") && text.len() > 100, "{text}");
+            kept += usize::from(text.contains(command));
+        }
+        assert!((1..60).contains(&kept));
+    }
+
+    #[test]
+    fn longest_message_fits_a_chat_and_ends_with_its_command() {
+        let long = |n: usize| format!("{n}{}", "x".repeat(300));
+        let predicate = format!("is found on {}", "h".repeat(64));
+        let items = || Vec::from_iter((0..40).map(|n| item(Kind::Daemon, &long(n), &predicate, &long(n))));
+        let news = News { new: items(), ended: items(), open: items(), follows_failure: true };
+        let Message { subject, text, command, new, .. } = Message::of(&news, "ops", &long(0));
+        assert!(format!("{subject}\n\n{text}").chars().count() <= 2_000, "{text}");
+        assert!(text.ends_with(command) && new.len() == 40, "{text}");
     }
 
     proptest! {

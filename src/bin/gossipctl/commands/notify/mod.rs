@@ -2,35 +2,45 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `look` | what the answers of the daemon prove (pure) |
+//! | `classes` | which findings and states are outages, warnings, or ignored (a table) |
+//! | `look` | the answers of the daemon |
+//! | `troubles` | what is wrong by those answers (pure) |
+//! | `absence` | whether a trouble is over (pure) |
+//! | `reboots` | what a shutdown excuses (pure) |
 //! | `decide` | when to send which message (pure) |
 //! | `message` | its words (pure) |
 //! | `post` | what notifiers of one name tell each other |
+//! | `command` | runs the command and the heartbeat |
 //!
-//! This file asks the daemon, and runs the commands. Their arguments and their output may hold a secret address: a finding has
-//! only their exit status.
+//! This file asks the daemon, and connects these parts.
 
+mod absence;
+mod classes;
+mod command;
 mod decide;
 mod look;
 mod message;
 mod post;
+mod reboots;
 #[cfg(test)]
 mod tests;
+mod troubles;
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
+use std::num::NonZeroU32;
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use gossipd_core::reserved::SERVICES;
-use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use self::command::{Pulse, beat, send};
 use self::decide::{Memory, Settings, decide};
 use self::look::{Look, Standing};
 use self::message::Message;
@@ -38,8 +48,8 @@ use self::post::{Board, Post};
 use crate::api::{Endpoint, EndpointFilter, MemberFilter, ProgramReport};
 use crate::client::{Client, ClientError};
 use crate::output::{Exit, Failure, Outcome, warn};
+use crate::question;
 use crate::record::network::HOST_NETWORK;
-use crate::{question, shell};
 
 /// The pause between two looks grows with the time of a look, so that a large cluster keeps its daemon.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -47,11 +57,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_FACTOR: u32 = 10;
 /// A daemon that takes longer counts as away. It may wait 2 s for its services agent.
 const LOOK_DEADLINE: Duration = Duration::from_secs(5);
-/// After its start, a daemon lists the members that only its disk knows within this time.
-const SETTLED: Duration = Duration::from_secs(15);
-const COMMAND_DEADLINE: Duration = Duration::from_secs(30);
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
-const HEARTBEAT_RETRY: Duration = Duration::from_secs(30);
 /// A finding outlasts its notifier by so many seconds. It is renewed with each look, also after a command that hangs.
 const FINDING_S: u32 = 60;
 /// Longest `--for` and `--repeat`.
@@ -78,7 +83,10 @@ pub(crate) struct NotifyArgs {
     /// Tell open troubles again after this time
     #[arg(long, value_name = "DURATION", default_value = "4h", value_parser = period)]
     repeat: Duration,
-    /// Shell command that runs every five minutes while the daemon answers, for a watchdog outside the cluster
+    /// Also send warnings, such as a service that is short of replicas, a failed update, or an expiring certificate
+    #[arg(long, env = "GOSSIPD_NOTIFY_WARNINGS", hide_env_values = true, value_parser = BoolishValueParser::new())]
+    warnings: bool,
+    /// Shell command that runs every five minutes while the daemon answers and COMMAND works, for a watchdog outside the cluster
     #[arg(long, value_name = "COMMAND")]
     heartbeat_command: Option<String>,
     /// Send one message now, and end
@@ -97,11 +105,8 @@ fn period(text: &str) -> Result<Duration, String> {
     if (PAUSE_MIN..=PERIOD_MAX).contains(&period) { Ok(period) } else { Err("expected 1s to 365days".to_owned()) }
 }
 
-/// What the loops of the messages and of the heartbeat tell each other.
-#[derive(Debug, Default)]
-struct Pulse {
-    does_daemon_answer: bool,
-    heartbeat_error: Option<String>,
+fn unix_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Runs `notify` until SIGTERM or SIGINT.
@@ -120,19 +125,27 @@ pub(crate) async fn run(socket: &Path, args: &NotifyArgs) -> Result<Outcome, Fai
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let pulse = watch::Sender::new(Pulse::default());
+    // Only tests set this variable.
+    let speedup =
+        std::env::var("GOSSIPD_TEST_SPEEDUP").ok().and_then(|text| text.parse().ok()).map_or(1, NonZeroU32::get);
+    let started_unix = unix_time();
     let notifier = Notifier {
         args,
+        settings: Settings { patience: args.patience, repeat: args.repeat, wants_warnings: args.warnings, speedup },
+        started_unix,
         pulse: &pulse,
         started: Instant::now(),
         instance: RandomState::new().hash_one(std::process::id()),
         board: Board::new(&args.name),
-        memory: Memory::default(),
+        memory: Memory::new(started_unix),
         error: None,
+        obstacle: None,
+        is_obstacle_wrong: false,
         has_finding: true,
     };
     tokio::select! {
         failure = notifier.follow(socket, host) => return Err(failure),
-        () = beat(args.heartbeat_command.as_deref(), &pulse) => {}
+        () = beat(args.heartbeat_command.as_deref(), &pulse, speedup) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
@@ -146,7 +159,7 @@ struct Answers {
     disabled: Vec<Endpoint>,
 }
 
-async fn ask(socket: &Path, with_containers: bool) -> Result<Answers, String> {
+async fn ask(socket: &Path, with_names: bool) -> Result<Answers, String> {
     let asked = async {
         let client = Client::connect(socket).await?;
         let status = client.status().await?;
@@ -154,12 +167,12 @@ async fn ask(socket: &Path, with_containers: bool) -> Result<Answers, String> {
         let mut look =
             Look { host: status.hostname, me: Some(status.id), standing, findings: status.findings, ..Look::default() };
         let mut disabled = Vec::new();
-        if look.standing != Standing::NoCluster {
+        if look.standing.is_in_cluster() {
             let members = client.members(&MemberFilter::default()).await?.members;
             look.members = members.into_iter().map(|member| (member.id, member)).collect();
             look.services = client.services_report().await?;
-            if with_containers {
-                look.containers = containers(&client).await?;
+            if with_names {
+                look.stored_services = stored_services(&client).await?;
             }
             // Last, so that the posts are as new as can be.
             let filter = EndpointFilter {
@@ -178,7 +191,7 @@ async fn ask(socket: &Path, with_containers: bool) -> Result<Answers, String> {
 }
 
 /// The names of the services of containers.
-async fn containers(client: &Client) -> Result<Vec<String>, ClientError> {
+async fn stored_services(client: &Client) -> Result<Vec<String>, ClientError> {
     let specs = client.specs().await?.specs;
     let registers = specs.iter().filter(|spec| spec.field == "register" && spec.value.is_some());
     let names = registers.filter_map(|spec| spec.key.as_ref()?.strip_prefix(SERVICES));
@@ -188,47 +201,76 @@ async fn containers(client: &Client) -> Result<Vec<String>, ClientError> {
 
 struct Notifier<'a> {
     args: &'a NotifyArgs,
+    settings: Settings,
     pulse: &'a watch::Sender<Pulse>,
     started: Instant,
+    started_unix: Duration,
     instance: u64,
     board: Board,
     memory: Memory,
     /// Why the last run of the command has failed.
     error: Option<String>,
+    /// Why the command cannot be executed.
+    obstacle: Option<String>,
+    /// The command has worked in spite of an obstacle, so its file says nothing.
+    is_obstacle_wrong: bool,
     /// The daemon may have a finding of this notifier, or of the process before it.
     has_finding: bool,
 }
 
+/// Adds to a look what only the look before it can tell.
+fn continue_from(last: &Look, look: &mut Look, was_member: bool) {
+    let has_left = match look.standing {
+        Standing::NoCluster => was_member,
+        Standing::Away(_) => last.standing == Standing::Left,
+        _ => false,
+    };
+    if has_left {
+        look.standing = Standing::Left;
+    }
+    if look.standing == Standing::Well && last.standing == Standing::Well {
+        look.well_for = last.well_for + look.at.saturating_sub(last.at);
+    }
+}
+
 impl Notifier<'_> {
+    /// The notifier's clock.
+    fn now(&self) -> Duration {
+        self.started_unix + self.started.elapsed()
+    }
+
     /// Looks and sends. Returns when another notifier of this node has taken the name.
     async fn follow(mut self, socket: &Path, host: String) -> Failure {
-        let mut last = Look { host, ..Look::default() };
-        let mut well_since = None;
-        let mut has_inherited = false;
+        let mut last = Look { host, at: self.now(), ..Look::default() };
+        let mut was_member = false;
         while !self.board.is_superseded().await {
             let asked = Instant::now();
             let (client, mut look, disabled) = match ask(socket, self.memory.lacks_names()).await {
                 Ok(Answers { client, look, disabled }) => (Some(client), look, disabled),
                 Err(error) => {
-                    if !matches!(last.standing, Standing::Away(_)) {
+                    if !matches!(last.standing, Standing::Away(_) | Standing::Left) {
                         warn(&format!("{error}; trying again"));
                     }
-                    (
-                        None,
-                        Look { host: last.host, me: last.me, standing: Standing::Away(error), ..Look::default() },
-                        Vec::new(),
-                    )
+                    let standing = Standing::Away(error);
+                    (None, Look { host: last.host.clone(), me: last.me, standing, ..Look::default() }, Vec::new())
                 }
             };
             let pause = asked.elapsed().saturating_mul(PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
-            well_since = if look.standing == Standing::Well { well_since.or(Some(asked)) } else { None };
-            look.is_settled = well_since.is_some_and(|since| since.elapsed() >= SETTLED);
-            self.pulse.send_modify(|pulse| pulse.does_daemon_answer = client.is_some());
-
-            if client.is_some() && !std::mem::replace(&mut has_inherited, true) {
-                self.memory.inherit(&self.board.former(&disabled, look.me).unwrap_or_default());
+            look.at = self.now();
+            look.wall = unix_time();
+            look.notifier.clone_from(&self.args.name);
+            continue_from(&last, &mut look, was_member);
+            if look.standing.is_in_cluster() && !std::mem::replace(&mut was_member, true) {
+                self.memory.inherit(self.board.former(&disabled, look.me).unwrap_or_default());
             }
+
+            self.check_command();
             self.step(client.as_ref(), &look, &disabled).await;
+            let is_failing = self.why_failing().is_some();
+            self.pulse.send_modify(|pulse| {
+                pulse.does_daemon_answer = client.is_some();
+                pulse.failing_since = is_failing.then(|| pulse.failing_since.unwrap_or(asked));
+            });
             if let Some(client) = &client {
                 self.report(client).await;
             }
@@ -238,14 +280,26 @@ impl Notifier<'_> {
         Failure::new(Exit::Failed, format!("another notifier of this node has the name {} now", self.args.name))
     }
 
+    /// Finds a command that cannot be executed before an outage needs it.
+    fn check_command(&mut self) {
+        let obstacle = if self.is_obstacle_wrong { None } else { command::obstacle(&self.args.command) };
+        if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+            warn(&format!("the command will fail: {obstacle}"));
+        }
+        self.obstacle = obstacle;
+    }
+
+    fn why_failing(&self) -> Option<&String> {
+        self.obstacle.as_ref().or(self.error.as_ref())
+    }
+
     async fn step(&mut self, client: Option<&Client>, look: &Look, disabled: &[Endpoint]) {
         let own = self.post(look);
         let peers = self.board.peers(disabled, look, &own);
-        let settings = Settings { patience: self.args.patience, repeat: self.args.repeat };
-        if let Some(news) = decide(&mut self.memory, settings, self.started.elapsed(), look, &peers) {
+        if let Some(news) = decide(&mut self.memory, self.settings, look.at, look, &peers) {
             let message = Message::of(&news, &self.args.name, &look.host);
             // A notifier that keeps failing holds no other notifier up.
-            let sending = Post { is_sending: self.error.is_none(), ..self.post(look) };
+            let sending = Post { is_sending: self.why_failing().is_none(), ..self.post(look) };
             let announced = async {
                 if let Some(client) = client {
                     self.board.publish(client, sending).await;
@@ -257,7 +311,10 @@ impl Notifier<'_> {
                 Ok(()) => _ = writeln!(io::stdout(), "{}", message.subject),
                 Err(error) => warn(&format!("the command has failed, and is repeated: {error}")),
             }
-            self.memory.sent(self.started.elapsed(), &news, sent.is_ok(), &peers);
+            self.memory.sent(self.now(), &news, sent.is_ok(), &peers);
+            if sent.is_ok() && self.obstacle.take().is_some() {
+                self.is_obstacle_wrong = command::obstacle(&self.args.command).is_some();
+            }
             self.error = sent.err();
         }
         if let Some(client) = client {
@@ -267,16 +324,14 @@ impl Notifier<'_> {
     }
 
     fn post(&self, look: &Look) -> Post {
-        let own = look.me.and_then(|me| look.members.get(&me));
-        let is_manager = own.is_some_and(|own| own.manager_status.is_some());
-        Post { instance: self.instance, is_manager, ..self.memory.post() }
+        let is_failing = self.why_failing().is_some();
+        Post { instance: self.instance, is_manager: look.is_manager(), is_failing, ..self.memory.post() }
     }
 
     /// Makes a finding of a command that fails.
     async fn report(&mut self, client: &Client) {
         let name = &self.args.name;
-        let of_command =
-            self.error.as_ref().map(|error| format!("the command of 'gossipctl notify {name}' fails ({error})"));
+        let of_command = self.why_failing().map(|error| format!("{} ({error})", troubles::failing_command(name)));
         let heartbeat_error = self.pulse.borrow().heartbeat_error.clone();
         let of_heartbeat =
             heartbeat_error.map(|error| format!("the heartbeat command of 'gossipctl notify {name}' fails ({error})"));
@@ -293,38 +348,5 @@ impl Notifier<'_> {
         let report = ProgramReport { what, remedy, for_s: FINDING_S };
         // A notifier that may not write has warned of that.
         let _ = timeout(LOOK_DEADLINE, client.report_problem(&format!("notify-{name}"), &report)).await;
-    }
-}
-
-/// Runs the heartbeat command, if there is one. Does not return.
-async fn beat(command: Option<&str>, pulse: &watch::Sender<Pulse>) {
-    let Some(command) = command else { return std::future::pending().await };
-    loop {
-        let _ = pulse.subscribe().wait_for(|pulse| pulse.does_daemon_answer).await;
-        let error = failure(shell::run(command, Stdio::inherit(), COMMAND_DEADLINE).await).err();
-        if let Some(error) = &error {
-            warn(&format!("the heartbeat command has failed: {error}"));
-        }
-        let pause = if error.is_some() { HEARTBEAT_RETRY } else { HEARTBEAT_INTERVAL };
-        pulse.send_modify(|pulse| pulse.heartbeat_error = error);
-        sleep(pause).await;
-    }
-}
-
-async fn send(command: &[OsString], message: &Message) -> Result<(), String> {
-    let (program, arguments) = command.split_first().ok_or("there is no command")?;
-    let mut process = Command::new(program);
-    process.args(arguments).env("GOSSIPD_SUBJECT", &message.subject).env("GOSSIPD_TEXT", &message.text);
-    let input = serde_json::to_string(message).map_err(|error| error.to_string())? + "\n";
-    failure(shell::run_with_input(process, Some(input.as_bytes()), COMMAND_DEADLINE).await)
-}
-
-/// Why a command has failed, without a word of the command.
-fn failure(ended: io::Result<Option<ExitStatus>>) -> Result<(), String> {
-    match ended {
-        Ok(Some(status)) if status.success() => Ok(()),
-        Ok(Some(status)) => Err(status.to_string()),
-        Ok(None) => Err(format!("no end within {} s", COMMAND_DEADLINE.as_secs())),
-        Err(error) => Err(format!("it cannot be started: {error}")),
     }
 }

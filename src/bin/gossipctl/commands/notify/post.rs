@@ -2,6 +2,8 @@
 //!
 //! All nodes can read a post, so it has nothing of the command. Later versions may add fields. `tests/testkit/src/contract.txt` pins the bytes.
 
+use std::collections::BTreeMap;
+use std::ops::Not;
 use std::time::Duration;
 
 use gossipd_core::reserved::{NOTIFY_LABEL, NOTIFY_TASK_PREFIX};
@@ -9,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::look::{Key, Kind, Look};
+use super::classes::Kind;
+use super::look::Look;
+use super::troubles::Key;
 use crate::api::{Endpoint, EndpointSpec, LeaseRequest};
 use crate::client::{Client, ClientError};
 use crate::output::warn;
@@ -18,6 +22,8 @@ use crate::record::network::{EndpointState, HOST_NETWORK};
 
 /// Troubles in a post, at most: so many fit into a label. Further troubles may be told twice.
 pub(super) const TOLD_MAX: usize = 2_000;
+/// Begins in a post, at most.
+pub(super) const BEGUN_MAX: usize = 100;
 /// A disk that hangs delays a message by so much.
 const WRITE_DEADLINE: Duration = Duration::from_secs(2);
 
@@ -36,6 +42,21 @@ pub(super) struct Post {
     pub messages: u64,
     /// The sorted [digests](digest) of the troubles whose begin has been told, and whose end has not.
     pub told: Vec<u32>,
+    /// The same for the troubles of its own node. Only its next process reads them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub own: Vec<u32>,
+    /// The Unix times at which those troubles began, by their digests.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub begun: BTreeMap<u32, u64>,
+    /// It can check the services of containers now.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub sees_services: bool,
+    /// It, or a process before it, has checked such a service.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub saw_services: bool,
+    /// Nodes that have announced a shutdown, each with the Unix time at which its excuse ends.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shutdowns: Vec<(NodeId, u64)>,
 }
 
 /// Another notifier.
@@ -56,6 +77,13 @@ pub(super) fn digest(key: &Key) -> u32 {
         Kind::Finding => b'f',
         Kind::ServiceDown => b'd',
         Kind::ServiceGone => b'g',
+        Kind::ServicesUnwatched => b'u',
+        // Warnings have their own letters, so a warning that was sent hides no outage.
+        Kind::NodeStorage => b'N',
+        Kind::FindingWarning => b'F',
+        Kind::ServicesUnknown => b'U',
+        Kind::UpdateFailed => b'P',
+        Kind::ServiceShort => b'S',
     };
     let bytes = [kind].into_iter().chain(key.id.bytes());
     bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
@@ -179,5 +207,34 @@ mod tests {
         assert_eq!(serde_json::to_string(&post).unwrap(), text);
         assert_eq!(serde_json::from_str::<Post>(&text.replace('}', r#","later":1}"#)).unwrap(), post);
         assert_eq!(Board::new("ops").task, contract::line("notifier task"));
+    }
+
+    #[test]
+    fn later_fields_and_hashes_are_those_of_the_contract() {
+        for (kind, id) in [
+            (Kind::Daemon, ""),
+            (Kind::ServicesUnwatched, ""),
+            (Kind::NodeStorage, "bj8muio9ov1wkkxg7ts1lqozc"),
+            (Kind::FindingWarning, "specs-full"),
+            (Kind::ServicesUnknown, ""),
+            (Kind::UpdateFailed, "shop"),
+            (Kind::ServiceShort, "shop"),
+        ] {
+            let name = format!("hash of {} {id}", serde_json::to_value(kind).unwrap().as_str().unwrap());
+            assert_eq!(digest(&Key { kind, id: id.to_owned() }).to_string(), contract::line(name.trim_end()));
+        }
+
+        let post = Post {
+            told: vec![7],
+            own: vec![8],
+            begun: [(7, 1_800_000_000)].into(),
+            sees_services: true,
+            saw_services: true,
+            shutdowns: vec![("bj8muio9ov1wkkxg7ts1lqozc".parse().unwrap(), 1_800_000_300)],
+            ..Post::default()
+        };
+        let text = contract::line(&format!("notifier {NOTIFY_LABEL}, all fields"));
+        assert_eq!(serde_json::to_string(&post).unwrap(), text);
+        assert_eq!(serde_json::from_str::<Post>(text).unwrap(), post);
     }
 }

@@ -1,161 +1,260 @@
 //! Stories for [`decide`]: three notifiers look once a second, and read each other's posts.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::decide::{Memory, Settings, decide};
 use super::look::{Look, Standing};
 use super::message::Message;
 use super::post::{Peer, Post};
-use crate::api::{Member, SHUTDOWN_KEY};
-use crate::record::{Availability, NodeId, Status};
+use crate::api::{ManagerStatus, Member, SHUTDOWN_KEY, STORAGE_KEY};
+use crate::record::{Availability, NodeId, Role, Status};
 
-const SETTINGS: Settings = Settings { patience: Duration::from_secs(10), repeat: Duration::from_secs(4 * 3_600) };
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
 fn id(node: &str) -> NodeId {
     NodeId::from_bytes([node.as_bytes()[0]; 16])
 }
 
-/// The states of things. `NAME@NODE` is a state that only this node sees.
-type World = BTreeMap<String, String>;
+fn clock(second: u64) -> Duration {
+    Duration::from_secs(1_000_000 + second)
+}
 
-/// - `a` to `d` are nodes: `ready`, `suspect`, `down`, `drained` (and down), `shutdown` (and down), `removed`.
+/// The states of things, each with the second of its last change. `NAME@NODE` is a state that only this node sees.
+type World = BTreeMap<String, (String, u64)>;
+
+/// The world as a node sees it at a second.
+///
+/// - `a` to `d` are nodes: `ready`, `suspect`, `down`, `resting` (drained and up), `drained` (and down), `shutdown` (and down),
+///   `drained-shutdown`, `full` (its disk), `removed`. `managers` has the letters of the managers; by default all nodes.
 /// - Names that begin with `s` are registered services on `d`: a state of the API, `gone`, or `none`.
-/// - `shop` is a service of containers: `down`, `well`, `unknown`.
-/// - `daemon` is `well`, `isolated`, `unsynced` or `away`. `finding` is a code, or `none`.
-fn look(world: &World, node: &str) -> Look {
-    let state = |name: &str| world.get(&format!("{name}@{node}")).or(world.get(name)).map_or("", String::as_str);
-    let standing = match state("daemon") {
-        "isolated" => Standing::Isolated,
-        "unsynced" => Standing::NotSynced,
-        "away" => Standing::Away("refused".to_owned()),
-        _ => Standing::Well,
-    };
-    let mut look = Look {
-        host: node.to_owned(),
-        me: Some(id(node)),
-        is_settled: standing == Standing::Well,
-        standing,
-        ..Look::default()
-    };
-    if state("daemon") == "away" {
-        return look;
+/// - `shop` is a service of containers: see [`Seen::shop`]. `update` is the state of its update, and `agent=old` has no list of containers.
+/// - `daemon` is `well`, `isolated`, `unsynced`, `left` or `away`.
+/// - `finding` and `warning` are `none`, or codes with `+` between them. A text may follow a code after `:`, with `_` for blanks.
+/// - `warnings=on` is the option.
+struct Seen<'a> {
+    world: &'a World,
+    node: &'a str,
+    second: u64,
+}
+
+impl Seen<'_> {
+    fn entry(&self, name: &str) -> (&str, u64) {
+        let entry = self.world.get(&format!("{name}@{}", self.node)).or(self.world.get(name));
+        entry.map_or(("", 0), |(state, since)| (state, *since))
     }
 
-    for name in NODES.into_iter().filter(|name| state(name) != "removed") {
-        let mut member = Member { id: id(name), hostname: Some(name.to_owned()), ..crate::fake::member() };
-        member.status = match state(name) {
-            "" | "ready" => Status::Ready,
-            "suspect" => Status::Suspect,
-            _ => Status::Down,
+    fn state(&self, name: &str) -> &str {
+        self.entry(name).0
+    }
+
+    fn age(&self, name: &str) -> u64 {
+        self.second - self.entry(name).1
+    }
+
+    fn look(&self) -> Look {
+        let standing = match self.state("daemon") {
+            "isolated" => Standing::Isolated,
+            "unsynced" => Standing::NotSynced,
+            "left" => Standing::Left,
+            "away" => Standing::Away("refused".to_owned()),
+            _ => Standing::Well,
         };
-        member.availability = Some(if state(name) == "drained" { Availability::Drain } else { Availability::Active });
-        member.metadata.extend((state(name) == "shutdown").then(|| (SHUTDOWN_KEY.to_owned(), "announced".to_owned())));
-        look.members.insert(member.id, member);
-    }
-    if !["", "none"].contains(&state("finding")) {
-        let finding = json!({ "code": state("finding"), "severity": "problem", "what": "", "remedy": "" });
-        look.findings.push(serde_json::from_value(finding).unwrap());
+        let mut look = Look {
+            at: clock(self.second),
+            wall: clock(self.second),
+            notifier: "ops".to_owned(),
+            host: self.node.to_owned(),
+            me: Some(id(self.node)),
+            standing,
+            ..Look::default()
+        };
+        if !look.standing.is_in_cluster() {
+            return look;
+        }
+
+        for name in NODES.into_iter().filter(|name| self.state(name) != "removed") {
+            look.members.insert(id(name), self.member(name));
+        }
+        for (name, severity) in [("finding", "problem"), ("warning", "warning")] {
+            for finding in self.state(name).split('+').filter(|finding| !["", "none"].contains(finding)) {
+                let (code, what) = finding.split_once(':').unwrap_or((finding, ""));
+                let finding =
+                    json!({ "code": code, "severity": severity, "what": what.replace('_', " "), "remedy": "" });
+                look.findings.push(serde_json::from_value(finding).unwrap());
+            }
+        }
+        look.stored_services.push("shop".to_owned());
+        look.services = serde_json::from_value(self.services()).unwrap();
+        look
     }
 
-    let mut names: Vec<_> =
-        world.keys().filter_map(|key| key.split('@').next()).filter(|name| name.starts_with('s')).collect();
-    names.sort_unstable();
-    names.dedup();
-    let (mut rows, mut gone, mut registered) = (Vec::new(), Vec::new(), Vec::new());
-    for name in names {
-        let about = json!({
-            "name": name, "state": state(name), "node": id("d"), "failed": [id("d")], "drained": [], "failing": 0,
-            "serving": 0, "wanted": 1, "for_s": 0, "what": "", "remedy": "",
-        });
-        rows.extend((state(name) == "down").then(|| about.clone()));
-        match state(name) {
-            "gone" => gone.push(about),
-            "" | "none" => {}
-            _ => registered.extend((name != "shop").then_some(about)),
-        }
+    fn member(&self, name: &str) -> Member {
+        let (state, since) = self.entry(name);
+        let since = humantime::format_rfc3339(UNIX_EPOCH + clock(since)).to_string();
+        let drain = json!({ "field": "availability", "by": id("a"), "at": since, "version": 1 });
+        let is_manager = self.state("managers").is_empty() || self.state("managers").contains(name);
+        let is_drained = state == "resting" || state.starts_with("drained");
+        let mut member = Member {
+            id: id(name),
+            hostname: Some(name.to_owned()),
+            since,
+            status: match state {
+                "" | "ready" | "resting" | "full" => Status::Ready,
+                "suspect" => Status::Suspect,
+                _ => Status::Down,
+            },
+            availability: Some(if is_drained { Availability::Drain } else { Availability::Active }),
+            role: Some(if is_manager { Role::Manager } else { Role::Worker }),
+            manager_status: is_manager.then_some(ManagerStatus::Reachable),
+            spec: vec![serde_json::from_value(drain).unwrap()],
+            ..crate::fake::member()
+        };
+        member.metadata.extend(state.ends_with("shutdown").then(|| (SHUTDOWN_KEY.to_owned(), "announced".to_owned())));
+        member.metadata.extend((state == "full").then(|| (STORAGE_KEY.to_owned(), "failing".to_owned())));
+        member
     }
-    let unknown = (state("shop") == "unknown").then_some("a worker");
-    let report = json!({ "unknown": unknown, "as_wanted": 0, "exempt": 0, "not_judged": 0, "rows": rows, "gone": gone, "registered": registered });
-    look.containers.push("shop".to_owned());
-    look.services = serde_json::from_value(report).unwrap();
-    look
+
+    /// `shop` is `well`, `young` (up for less than a minute), `starting`, `down`, `short`, `failing` (short, and not stable), `looping`,
+    /// `waiting` (for `d`), `waited` (and down), `crowded` (short, without a suitable node), `exempt`, `none`, or `unknown` (no agent).
+    fn shop(&self) -> Option<Value> {
+        let word = self.state("shop");
+        let (state, serving, is_stable) = match word {
+            "none" | "unknown" => return None,
+            "" | "well" => ("as-wanted", 2, true),
+            "young" => ("as-wanted", 2, false),
+            "starting" | "waiting" => ("as-wanted", 0, false),
+            "down" | "waited" => ("down", 0, false),
+            "short" | "crowded" => ("short", 1, true),
+            "failing" | "looping" => ("short", 1, false),
+            other => (other, 0, false),
+        };
+        let about =
+            json!({ "nodes": [id("d")], "is_outage": true, "for_s": self.age("shop"), "what": "", "remedy": "" });
+        Some(json!({
+            "name": "shop", "state": state, "serving": serving, "wanted": 2, "is_stable": is_stable,
+            "crash_loop": (word == "looping").then_some(&about), "waiting": word.starts_with("wait").then_some(&about),
+            "for_s": self.age("shop"), "what": if word == "crowded" { "no suitable node" } else { "" }, "remedy": "",
+        }))
+    }
+
+    fn services(&self) -> Value {
+        let mut names: Vec<_> = self.world.keys().filter_map(|key| key.split('@').next()).collect();
+        names.retain(|name| name.starts_with('s') && *name != "shop");
+        names.sort_unstable();
+        names.dedup();
+        let about = |name: &str, subject: &str| {
+            json!({
+                "name": name, "state": self.state(subject), "node": id("d"), "failed": [id("d")], "drained": [], "failing": 0,
+                "serving": 0, "wanted": 1, "for_s": self.age(subject), "what": "", "remedy": "",
+            })
+        };
+        let with = |is_meant: fn(&str) -> bool| {
+            Vec::from_iter(names.iter().filter(|name| is_meant(self.state(name))).map(|name| about(name, name)))
+        };
+
+        let shop = self.shop();
+        let mut rows = with(|state| state == "down");
+        rows.extend(shop.clone().filter(|shop| shop["state"] == "down" || shop["state"] == "short"));
+        rows.extend((shop.is_some() && !["", "none"].contains(&self.state("update"))).then(|| about("shop", "update")));
+        let unknown = (self.state("shop") == "unknown").then_some("no agent");
+        json!({
+            "unknown": unknown, "as_wanted": 0, "exempt": 0, "not_judged": 0, "rows": rows, "gone": with(|state| state == "gone"),
+            "registered": with(|state| !["", "none", "gone"].contains(&state)),
+            "containers": (unknown.is_none() && self.state("agent") != "old").then(|| Vec::from_iter(shop)),
+        })
+    }
 }
 
 struct Notifier {
     node: &'static str,
-    started: u64,
     memory: Memory,
     post: Post,
+    look: Look,
 }
 
-fn started(node: &'static str, at: u64) -> Notifier {
-    let post = Post { instance: at * 1_000 + u64::from(node.as_bytes()[0]), ..Post::default() };
-    Notifier { node, started: at, memory: Memory::default(), post }
+fn started(node: &'static str, second: u64) -> Notifier {
+    let post = Post { instance: second * 1_000 + u64::from(node.as_bytes()[0]), ..Post::default() };
+    Notifier { node, memory: Memory::new(clock(second)), post, look: Look::default() }
 }
 
 /// Each step of a story is `SECOND NAME=STATE…`. `notifier@NODE` is `absent`, `broken`, `hangs`, `runs` or `restarts`. A notifier ends with its
-/// node, and starts with it. Returns `SECOND SENDER SUBJECT` for each message.
-fn play(story: &str, seconds: u64) -> Vec<String> {
+/// node, and starts with it. Returns `SECOND SENDER` for each run of a command, with the message if it was delivered.
+fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
     let mut steps = story.split(", ").map(|step| step.split_once(' ').unwrap()).peekable();
     let mut world = World::new();
     let mut notifiers = ["a", "b", "c"].map(|node| started(node, 0));
     let mut sent = Vec::new();
-    let mut looks = notifiers.each_ref().map(|notifier| look(&world, notifier.node));
     for second in 0..seconds {
-        if let Some((_, changes)) = steps.next_if(|(at, _)| at.parse() == Ok(second)) {
-            world.extend(
-                changes
-                    .split(' ')
-                    .map(|change| change.split_once('=').unwrap())
-                    .map(|(name, state)| (name.to_owned(), state.to_owned())),
-            );
-            looks = notifiers.each_ref().map(|notifier| look(&world, notifier.node));
+        let step = steps.next_if(|(at, _)| at.parse() == Ok(second));
+        for (name, state) in
+            step.iter().flat_map(|(_, changes)| changes.split(' ')).map(|change| change.split_once('=').unwrap())
+        {
+            world.insert(name.to_owned(), (state.to_owned(), second));
         }
         for place in 0..notifiers.len() {
             let node = notifiers[place].node;
             let own_state = format!("notifier@{node}");
-            if world.get(node).is_some_and(|state| state == "down") {
-                world.insert(own_state, "restarts".to_owned());
+            let state_of =
+                |world: &World, name: &str| world.get(name).map(|(state, _)| state.clone()).unwrap_or_default();
+            if ["down", "shutdown"].contains(&state_of(&world, node).as_str()) {
+                world.insert(own_state, ("restarts".to_owned(), second));
                 continue;
             }
-            match world.get(&own_state).map(String::as_str) {
-                Some("absent" | "hangs") => continue,
-                Some("restarts") => {
+            match state_of(&world, &own_state).as_str() {
+                "absent" | "hangs" => continue,
+                "restarts" => {
                     let former = std::mem::replace(&mut notifiers[place], started(node, second));
-                    notifiers[place].memory.inherit(&former.post);
+                    notifiers[place].memory.inherit(former.post);
                     world.remove(&own_state);
                 }
                 _ => {}
             }
 
-            let look = &looks[place];
+            let seen = Seen { world: &world, node, second };
+            let mut look =
+                if step.is_some() || second == 0 { seen.look() } else { std::mem::take(&mut notifiers[place].look) };
+            if look.standing == Standing::Well {
+                look.well_for = Duration::from_secs(seen.age("daemon"));
+            }
             let rank = |notifier: &Notifier| (notifier.post.is_failing, notifier.node);
-            let is_there = |other: &&Notifier| {
-                world.get(&format!("notifier@{}", other.node)).is_none_or(|state| state != "absent")
+            let is_peer = |other: &&Notifier| {
+                other.node != node && state_of(&world, &format!("notifier@{}", other.node)) != "absent"
             };
-            let peers = notifiers.iter().filter(|other| other.node != node).filter(is_there).map(|other| Peer {
+            let peers = notifiers.iter().filter(is_peer).map(|other| Peer {
                 post: other.post.clone(),
                 is_live: look.members.get(&id(other.node)).is_some_and(|member| member.status.is_up()),
                 is_ahead: rank(other) < rank(&notifiers[place]),
             });
             let peers = Vec::from_iter(peers);
-            let Notifier { started, memory, post, .. } = &mut notifiers[place];
-            let now = Duration::from_secs(second - *started);
-            if let Some(news) = decide(memory, SETTINGS, now, look, &peers) {
-                let is_delivered = world.get(&own_state).is_none_or(|state| state != "broken");
-                let subject = Message::of(&news, "", node).subject;
-                sent.push(format!("{second} {node}{}", if is_delivered { &subject } else { " fails" }));
-                memory.sent(now, &news, is_delivered, &peers);
+
+            let settings = Settings {
+                patience: Duration::from_secs(10),
+                repeat: Duration::from_secs(4 * 3_600),
+                wants_warnings: seen.state("warnings") == "on",
+                speedup: 1,
+            };
+            let Notifier { memory, post, .. } = &mut notifiers[place];
+            if let Some(news) = decide(memory, settings, clock(second), &look, &peers) {
+                let is_delivered = seen.state("notifier") != "broken";
+                sent.push((format!("{second} {node}"), is_delivered.then(|| Message::of(&news, "", node))));
+                memory.sent(clock(second), &news, is_delivered, &peers);
             }
-            *post = Post { instance: post.instance, ..memory.post() };
+            *post = Post { instance: post.instance, is_manager: look.is_manager(), ..memory.post() };
+            notifiers[place].look = look;
         }
     }
     assert_eq!(steps.next(), None);
     sent
+}
+
+/// `SECOND SENDER: SUBJECT` for each message.
+fn play(story: &str, seconds: u64) -> Vec<String> {
+    let line =
+        |(run, message): (String, Option<Message>)| run + message.as_ref().map_or(" fails", |message| &message.subject);
+    messages(story, seconds).into_iter().map(line).collect()
 }
 
 /// What a story shows, the story, its seconds, and its messages.
@@ -303,7 +402,7 @@ const UNKNOWN: &[Row] = &[
     ),
     (
         "an agent that cannot judge ends no trouble",
-        "90 shop@b=unknown shop@c=unknown, 100 shop=down, 200 shop=unknown, 300 shop=well",
+        "90 shop@b=unknown shop@c=unknown, 100 shop=down, 250 shop=unknown, 300 shop=well",
         400,
         &["110 a: service shop is down", "310 a: service shop is no longer down"],
     ),
@@ -335,7 +434,7 @@ const UNKNOWN: &[Row] = &[
 const RESTARTS: &[Row] = &[
     (
         "a lone notifier restarts twice, while the agent needs minutes to judge again",
-        "1 notifier@b=absent notifier@c=absent, 100 shop=down, 200 notifier@a=restarts shop=unknown, 230 notifier@a=restarts, 400 shop=down, 500 shop=well",
+        "1 notifier@b=absent notifier@c=absent, 100 shop=down, 200 notifier@a=restarts shop=unknown, 230 notifier@a=restarts, 240 shop=starting, 400 shop=down, 500 shop=well",
         600,
         &["110 a: service shop is down", "510 a: service shop is no longer down"],
     ),
@@ -374,10 +473,244 @@ const RESTARTS: &[Row] = &[
     ),
 ];
 
+const OUTAGES: &[Row] = &[
+    (
+        "the agent of the only manager stops",
+        "1 managers=a shop@b=unknown shop@c=unknown, 100 shop=unknown, 300 shop=well",
+        400,
+        &["160 a: manager a cannot check the Docker services", "310 a: manager a can check the Docker services again"],
+    ),
+    ("another notifier still checks the services", "100 shop@a=unknown", 1_000, &[]),
+    ("all agents stop", "100 shop=unknown", 400, &["161 a: manager a cannot check the Docker services"]),
+    ("the managers have had no agent from the start", "0 shop=unknown", 1_000, &[]),
+    (
+        "the manager is locked",
+        "100 shop=unknown finding=manager-locked:this_node",
+        400,
+        &["110 a: problem manager-locked is found on a"],
+    ),
+    (
+        "the manager is isolated",
+        "1 managers=a, 100 shop=unknown daemon@a=isolated",
+        400,
+        &["115 a: gossipd on a is isolated"],
+    ),
+    ("the manager reboots", "1 managers=a, 100 a=shutdown shop=unknown, 130 a=ready, 220 shop=well", 600, &[]),
+    (
+        "its engine does not start after the reboot",
+        "1 managers=a, 100 a=shutdown shop=unknown, 130 a=ready",
+        600,
+        &["250 a: manager a cannot check the Docker services"],
+    ),
+    (
+        "the only manager dies while it is drained",
+        "1 managers=d, 100 d=drained finding=managers-down, 200 d=resting finding=none",
+        300,
+        &["110 a: problem managers-down is found on a", "210 a: problem managers-down has ended on a"],
+    ),
+    (
+        "a drained manager has its five minutes",
+        "1 managers=d, 100 d=drained-shutdown finding=managers-down",
+        600,
+        &["410 a: problem managers-down is found on a"],
+    ),
+    (
+        "the drained manager dies long after the other manager",
+        "1 managers=ad, 100 a=down, 200 d=drained finding=managers-down",
+        300,
+        &["110 b: node a is down", "210 b: problem managers-down is found on b"],
+    ),
+    (
+        "a dead node stays suspect, and goes down later",
+        "100 d=suspect, 110 warning@a=members-suspect:silent:_d;, 200 d=down warning@a=none, 300 d=ready",
+        400,
+        &["120 a: node d is down", "310 a: node d is back"],
+    ),
+    (
+        "a crash loop is one outage until a task stays up",
+        "100 shop=looping, 200 shop=down, 220 shop=failing, 300 shop=young, 400 shop=well",
+        500,
+        &["110 a: service shop is crashing again and again", "410 a: service shop is no longer down"],
+    ),
+    (
+        "a task that runs between two crashes resolves nothing",
+        "100 shop=down, 200 shop=failing, 300 shop=looping, 400 shop=none",
+        500,
+        &["110 a: service shop is down", "410 a: service shop is removed"],
+    ),
+    (
+        "a service that waits for a dead node fails and returns with it",
+        "100 d=down, 102 shop=waiting, 162 shop=waited, 300 d=ready shop=down, 325 shop=young",
+        500,
+        &["112 a: node d is down; service shop is down", "335 a: node d is back; service shop is no longer down"],
+    ),
+    (
+        "it waits for a drained node for less than a minute",
+        "100 d=drained shop=waiting, 150 d=ready shop=well",
+        300,
+        &[],
+    ),
+    (
+        "an earlier agent has only rows",
+        "1 agent=old, 100 shop=down, 200 shop=short",
+        300,
+        &["110 a: service shop is down", "210 a: service shop is no longer down, but short of tasks"],
+    ),
+    (
+        "a node that has left says so once",
+        "90 finding@c=storage, 200 daemon@c=left",
+        15_000,
+        &["100 c: problem storage is found on c", "215 c: gossipd on c has left the cluster"],
+    ),
+];
+
+const REBOOTS: &[Row] = &[
+    (
+        "a registered service fails after it was up again",
+        "100 d=shutdown s1=down, 130 d=ready s1=ready, 150 s1=down",
+        600,
+        &["160 a: service s1 is down"],
+    ),
+    (
+        "it returns with its stored state, and starts slowly",
+        "100 d=shutdown s1=down, 130 d=ready s1=ready, 134 s1=down, 390 s1=ready",
+        600,
+        &[],
+    ),
+    ("it does not return", "100 d=shutdown s1=down, 130 d=ready", 600, &["410 a: service s1 is down"]),
+    (
+        "a service of containers fails after the node is back",
+        "100 d=shutdown, 110 d=ready, 120 shop=starting, 180 shop=down",
+        600,
+        &["190 a: service shop is down"],
+    ),
+    (
+        "it has failed before the shutdown",
+        "70 shop=starting, 100 d=shutdown, 130 shop=down, 200 d=ready",
+        600,
+        &["140 a: service shop is down"],
+    ),
+    (
+        "it is created during the reboot",
+        "1 shop=none, 100 d=shutdown, 105 shop=starting, 110 d=ready, 165 shop=down",
+        600,
+        &["175 a: service shop is down"],
+    ),
+    (
+        "it fails while the node is away",
+        "100 d=shutdown, 105 shop=starting, 130 d=ready, 165 shop=down, 390 shop=well",
+        600,
+        &[],
+    ),
+    (
+        "it fails again after it was up again",
+        "100 d=shutdown shop=waiting, 130 d=ready shop=starting, 150 shop=young, 160 shop=starting, 220 shop=down",
+        600,
+        &["230 a: service shop is down"],
+    ),
+    (
+        "the notifier of a rebooted manager learns of the shutdown",
+        "100 a=shutdown shop=starting, 130 a=ready, 190 shop=down, 390 shop=well",
+        600,
+        &[],
+    ),
+];
+
+const WARNINGS: &[Row] = &[
+    ("none without the option", "100 shop=short update=paused d=full s1=degraded warning=cert-expiring", 2_000, &[]),
+    (
+        "each is sent once after its delay, and resolved once",
+        "1 warnings=on, 100 shop=short update=paused d=full warning@b=cert-expiring, 1500 update=rolled-back, 20000 shop=well update=none, 20100 d=ready, 20200 warning@b=none",
+        21_000,
+        &[
+            "110 a: warning: node d cannot write to its disk",
+            "160 a: warning: service shop has a failed update",
+            "400 a: warning: service shop is short of replicas",
+            "1000 b: warning: finding cert-expiring is reported on b",
+            "20010 a: service shop has no failed update any more; service shop has all replicas again",
+            "20110 a: node d can write to its disk again",
+            "20210 b: finding cert-expiring has ended on b",
+        ],
+    ),
+    (
+        "a warning hides no outage",
+        "1 warnings=on, 100 shop=short s1=degraded, 500 shop=down s1=down, 600 shop=well s1=ready",
+        700,
+        &[
+            "400 a: warning: services s1, shop are short of replicas",
+            "510 a: services s1, shop are down",
+            "610 a: service s1 is up again; service shop is no longer down; services s1, shop have all replicas again",
+        ],
+    ),
+    (
+        "one notifier sends a warning of the cluster, also if the first lacks the option",
+        "1 warnings=on warnings@a=off, 100 warning=specs-full",
+        1_200,
+        &["1008 b: warning: finding specs-full is reported on b"],
+    ),
+    (
+        "a manager without an agent beside another one",
+        "1 warnings=on, 100 shop@b=unknown",
+        1_000,
+        &["400 b: warning: manager b cannot check the Docker services"],
+    ),
+    (
+        "a node that is down has no warnings beside its alert",
+        "1 warnings=on, 100 d=down shop=crowded s1=degraded warning=members-down+volume-trouble:ledger.1_waits_for_d",
+        2_000,
+        &["110 a: node d is down"],
+    ),
+    ("a drain takes the room of a replica", "1 warnings=on, 100 d=resting, 110 shop=crowded", 2_000, &[]),
+    (
+        "a node that is drained for good hides no warning",
+        "1 warnings=on d=resting, 1000 shop=crowded",
+        2_000,
+        &["1300 a: warning: service shop is short of replicas"],
+    ),
+    (
+        "a report of the agent is not sent twice, and a report of another program is sent",
+        "1 warnings=on, 100 warning@a=tasks-failing:no_room+program-report:no_room, 1100 warning@a=tasks-failing:no_room+program-report:no_room;_render_fails",
+        2_100,
+        &[
+            "1000 a: warning: finding tasks-failing is reported on a",
+            "2000 a: warning: finding program-report is reported on a",
+        ],
+    ),
+    (
+        "an upgrade neither resolves nor repeats a warning",
+        "1 warnings=on notifier@b=absent notifier@c=absent, 100 shop=short warning=cert-expiring, 1100 daemon=well notifier@a=restarts shop=unknown warning=none, 1110 shop=starting, 1170 shop=short warning=cert-expiring",
+        2_500,
+        &[
+            "400 a: warning: service shop is short of replicas",
+            "1000 a: warning: finding cert-expiring is reported on a",
+        ],
+    ),
+];
+
+#[test]
+fn duration_is_that_of_the_outage_and_not_of_the_notifier() {
+    let lone = "0 notifier@b=absent notifier@c=absent";
+    for (story, line) in [
+        ("1 notifier@a=hangs, 100 d=down, 700 notifier@a=restarts, 1300 d=ready", "node d is back, after 20 min"),
+        ("100 shop=down, 700 notifier@a=restarts shop=down, 1300 shop=well", "shop is no longer down, after 20 min"),
+        ("100 finding=storage, 700 notifier@a=restarts, 1300 finding=none", "storage has ended on a, after 20 min"),
+        (
+            "1 notifier@a=hangs, 100 finding=storage, 700 notifier@a=restarts, 1300 finding=none",
+            "after at least 10 min",
+        ),
+    ] {
+        let (_, message) = messages(&format!("{lone}, {story}"), 1_400).pop().unwrap();
+        let text = message.unwrap().text;
+        assert!(text.contains(line), "{story}: {text}");
+    }
+}
+
 #[test]
 fn each_story_gives_its_messages() {
     let mut faults = Vec::new();
-    for (shows, story, seconds, expected) in [ONE_INCIDENT, ONE_SENDER, UNKNOWN, RESTARTS].concat() {
+    for (shows, story, seconds, expected) in
+        [ONE_INCIDENT, ONE_SENDER, UNKNOWN, RESTARTS, OUTAGES, REBOOTS, WARNINGS].concat()
+    {
         let sent = play(story, seconds);
         if sent != expected {
             faults.push(format!("{shows}: {sent:#?}"));

@@ -1,0 +1,175 @@
+//! Which troubles an announced shutdown excuses. Pure.
+//!
+//! It excuses its node while that is away, the registered services of that node, and the services of containers on any node that were
+//! up before it and failed while the node was away. The excuse of a service ends when the service has been up again. All end after [`TIME`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::classes::Kind;
+use super::look::{Look, Standing};
+use super::troubles::{Key, Trouble};
+use crate::api::{ContainerService, RegisteredState};
+use crate::record::{NodeId, Status};
+
+/// The time for a reboot.
+pub(super) const TIME: Duration = Duration::from_secs(5 * 60);
+/// A manager sees a failed task so much later than the return of a node.
+const LAG: Duration = Duration::from_secs(5);
+/// The time for the network and for Docker, after the daemon has started.
+const BOOT: Duration = Duration::from_secs(60);
+/// A registered service is up again after this time. A node returns with its stored endpoints, until their checks fail or their leases end.
+const PROVEN: Duration = Duration::from_secs(10);
+/// Shutdowns in a post, at most.
+const SHARED_MAX: usize = 32;
+
+/// How a shutdown has affected a service of containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    NoneYet,
+    /// The agent has not answered, as on a manager that reboots.
+    Unseen,
+    Failed,
+}
+
+#[derive(Debug)]
+struct Shutdown {
+    /// The end of its time.
+    until: Duration,
+    returned: Option<Duration>,
+    /// The services of containers that it excuses. `None`: all, as this notifier has not seen which were up.
+    containers: Option<BTreeMap<String, Effect>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reboots {
+    shutdowns: BTreeMap<NodeId, Shutdown>,
+    /// The services of containers that were up when the agent last answered.
+    up: Option<BTreeSet<String>>,
+    /// During shutdowns: since when each registered service has been usable.
+    usable_since: BTreeMap<String, Duration>,
+    /// During shutdowns: when each registered service had last been usable for [`PROVEN`].
+    proven: BTreeMap<String, Duration>,
+}
+
+const fn is_up(service: &ContainerService) -> bool {
+    service.serving > 0 || service.is_stable
+}
+
+impl Shutdown {
+    fn is_away(&self, now: Duration, margin: Duration) -> bool {
+        self.returned.is_none_or(|returned| now < returned + margin)
+    }
+
+    fn follow_containers(&mut self, now: Duration, look: &Look) {
+        let is_away = self.is_away(now, LAG);
+        let Some(services) = &look.services.containers else {
+            if is_away {
+                for effect in self.containers.iter_mut().flat_map(BTreeMap::values_mut) {
+                    *effect = Effect::Unseen.max(*effect);
+                }
+            }
+            return;
+        };
+
+        let all = || services.iter().map(|service| (service.name.clone(), Effect::Unseen)).collect();
+        self.containers.get_or_insert_with(all).retain(|name, effect| {
+            let is_up = look.container(name).is_none_or(is_up);
+            let stays = match (*effect, is_up) {
+                (Effect::Failed, true) => false,
+                (Effect::Failed | Effect::Unseen, false) => true,
+                (Effect::NoneYet, _) | (Effect::Unseen, true) => is_away,
+            };
+            *effect = if is_up { Effect::NoneYet } else { Effect::Failed };
+            stays
+        });
+    }
+}
+
+impl Reboots {
+    /// The shutdowns whose time is not over, each with its end as a Unix time. The notifier of a rebooted node learns them from posts.
+    pub(super) fn to_share(&self, now: Duration) -> Vec<(NodeId, u64)> {
+        let current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.until);
+        current.take(SHARED_MAX).map(|(id, shutdown)| (*id, shutdown.until.as_secs())).collect()
+    }
+
+    /// Takes shutdowns that were announced before this process started. None ends later than `latest`, whatever the clocks say.
+    pub(super) fn learn(&mut self, shared: &[(NodeId, u64)], latest: Duration) {
+        for (id, until) in shared.iter().take(SHARED_MAX) {
+            let until = Duration::from_secs(*until).min(latest);
+            self.shutdowns.entry(*id).or_insert(Shutdown { until, returned: None, containers: None });
+        }
+    }
+
+    /// Takes a look. `time` is [`TIME`].
+    pub(super) fn follow(&mut self, now: Duration, look: &Look, time: Duration) {
+        for (id, member) in &look.members {
+            match (self.shutdowns.get_mut(id), member.is_shutting_down()) {
+                (Some(Shutdown { returned: None, .. }), true) | (None, false) => {}
+                (_, true) => {
+                    let containers =
+                        self.up.as_ref().map(|up| up.iter().map(|name| (name.clone(), Effect::NoneYet)).collect());
+                    self.shutdowns.insert(*id, Shutdown { until: now + time, returned: None, containers });
+                }
+                // It has returned, and has failed since. A node that has not synced lists all others as down.
+                (Some(_), false) if member.status == Status::Down => {
+                    if look.standing != Standing::NotSynced {
+                        self.shutdowns.remove(id);
+                    }
+                }
+                (Some(shutdown), false) => _ = shutdown.returned.get_or_insert(now),
+            }
+        }
+        // A node that stays away must not get its time again.
+        let may_be_listed = |id: &NodeId| !look.is_settled() || look.members.contains_key(id);
+        self.shutdowns
+            .retain(|id, shutdown| now < shutdown.until || (shutdown.returned.is_none() && may_be_listed(id)));
+
+        for shutdown in self.shutdowns.values_mut().filter(|shutdown| now < shutdown.until) {
+            shutdown.follow_containers(now, look);
+        }
+        if let Some(services) = &look.services.containers {
+            self.up =
+                Some(services.iter().filter(|service| is_up(service)).map(|service| service.name.clone()).collect());
+        }
+        self.follow_registered(now, look);
+    }
+
+    fn follow_registered(&mut self, now: Duration, look: &Look) {
+        let earlier = std::mem::take(&mut self.usable_since);
+        if self.shutdowns.values().all(|shutdown| shutdown.until <= now) {
+            self.proven.clear();
+            return;
+        }
+
+        let registered = look.services.registered.iter().flatten();
+        for service in
+            registered.filter(|service| matches!(service.state, RegisteredState::Ready | RegisteredState::Degraded))
+        {
+            let since = earlier.get(&service.name).copied().unwrap_or(now);
+            self.usable_since.insert(service.name.clone(), since);
+            if since + PROVEN <= now {
+                self.proven.insert(service.name.clone(), now);
+            }
+        }
+    }
+
+    pub(super) fn excuses(&self, now: Duration, key: &Key, trouble: &Trouble) -> bool {
+        let mut current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.until);
+        current.any(|(id, shutdown)| {
+            let is_its_node = trouble.nodes.contains(id);
+            match key.kind {
+                Kind::ServiceDown if trouble.tasks.is_some() => {
+                    let has_failed = |excused: &BTreeMap<String, Effect>| excused.get(&key.id) == Some(&Effect::Failed);
+                    (is_its_node && shutdown.returned.is_none()) || shutdown.containers.as_ref().is_none_or(has_failed)
+                }
+                Kind::ServiceDown | Kind::ServiceGone => {
+                    let proven = self.proven.get(&key.id).copied().unwrap_or_default();
+                    is_its_node && shutdown.is_away(proven, PROVEN)
+                }
+                Kind::Daemon | Kind::ServicesUnwatched => is_its_node && shutdown.is_away(now, BOOT),
+                _ => is_its_node && shutdown.returned.is_none(),
+            }
+        })
+    }
+}
