@@ -69,6 +69,7 @@ mod keeping;
 mod mesh;
 mod names;
 mod near;
+mod notify;
 mod package;
 mod postgres;
 mod real_hosts;
