@@ -404,7 +404,7 @@ impl Memory {
             self.end(&key, now, peers);
         }
 
-        if now >= self.started + YOUTH {
+        if now >= self.started + YOUTH && peers.iter().any(|peer| !peer.post.told.is_empty()) {
             let known: BTreeSet<_> =
                 self.records.keys().map(digest).chain(view.doubtful().map(|key| digest(&key))).collect();
             for Peer { post, .. } in peers {

@@ -187,6 +187,7 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
     let mut world = World::new();
     let mut notifiers = ["a", "b", "c"].map(|node| started(node, 0));
     let mut sent = Vec::new();
+    let mut changed = 0;
     for second in 0..seconds {
         let step = steps.next_if(|(at, _)| at.parse() == Ok(second));
         for (name, state) in
@@ -194,6 +195,12 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
         {
             world.insert(name.to_owned(), (state.to_owned(), second));
         }
+        changed = if step.is_some() { second } else { changed };
+        // Hours without a change need no look each second.
+        if second > changed + 1_000 && second % 10 != 0 {
+            continue;
+        }
+
         for place in 0..notifiers.len() {
             let node = notifiers[place].node;
             let own_state = format!("notifier@{node}");
