@@ -131,8 +131,11 @@ fn collected_deletions_hold_on_a_new_manager_after_its_restart() {
     let mut away = joined("away", present_programs(), &first, "worker");
     let id = away.id();
     delete_while_away(&first, &mut away);
+    // A node that is alone forgets no member.
+    let companion = joined("companion", present_programs(), &first, "worker");
     wait_not_listed(&first, &id);
     wait_for_entries(&first, "old", 0);
+    companion.ctl(&["leave"]).ok();
     // This deletion is not collected. It is in the same reply as the collected ones.
     first.ctl(&["register", "set", "marker", "1"]).ok();
     first.ctl(&["register", "rm", "marker"]).ok();

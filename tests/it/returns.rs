@@ -237,7 +237,8 @@ fn machine_that_comes_back_forgets_a_node_that_all_others_have_forgotten() {
     let mut nodes = ["a", "b", "scrapped"].map(|name| with_fixed_port(Node::new(name)));
     // Only `b` would still list the node for days.
     nodes[0].set_config("[protocol]\ndown_retention_s = 1");
-    nodes[1].set_config("[protocol]\nleft_retention_s = 1\nalone_timeout_ms = 500");
+    // Its long restart window keeps `a` from being alone, which would pause the retention.
+    nodes[1].set_config("restart_grace = '60s'\n[protocol]\nleft_retention_s = 1\nalone_timeout_ms = 500");
     nodes.iter_mut().for_each(Node::start);
     form_cluster(&nodes);
     let [first, second, scrapped] = nodes.each_ref().map(Node::id);
@@ -257,6 +258,20 @@ fn machine_that_comes_back_forgets_a_node_that_all_others_have_forgotten() {
     nodes[1].terminate_and_restart();
     wait_for_status(&nodes[1], &first, Status::Down);
     assert!(nodes[1].member(&scrapped).is_err());
+}
+
+#[test]
+fn idle_node_keeps_storing_when_its_members_were_last_alive() {
+    let mut nodes = ["a", "b"].map(|name| Node::new(name).with_config("forget_after = '5s'"));
+    nodes.iter_mut().for_each(Node::start);
+    form_cluster(&nodes);
+    wait_contacts_stored(&nodes[0], &[&nodes[1]]);
+    let alive_ms = || {
+        let file = fs::read(nodes[0].state_dir().join("contacts.json")).unwrap();
+        serde_json::from_slice::<Value>(&file).unwrap()["members"][0]["alive_ms"].as_u64()
+    };
+    let first_ms = wait_for("the first date", || alive_ms().ok_or_else(String::new));
+    wait_for("a later date", || alive_ms().filter(|ms| *ms > first_ms + 3_000).ok_or_else(String::new));
 }
 
 #[test]

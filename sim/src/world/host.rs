@@ -729,10 +729,14 @@ impl Host {
     }
 
     /// Ends the present process. Its counters and its disk stay.
-    pub(super) fn stop(&mut self) {
+    pub(super) fn stop(&mut self, now_us: u64) {
         if let Some(node) = self.node.take() {
             self.past.add(node.stats());
             (self.disk.contacts, self.disk.members) = (node.contacts(), node.known_members());
+            let now_ms = self.now(now_us).unix_ms;
+            for member in &mut self.disk.members {
+                member.alive_ms.get_or_insert(now_ms);
+            }
         }
         (self.identity, self.wake_us, self.has_left) = (None, None, false);
         self.services.daemon_ended();

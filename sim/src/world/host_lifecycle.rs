@@ -124,7 +124,7 @@ impl World {
         self.oracle.specs.stop(host, &unstored);
         self.stop_tables(host);
         self.oracle.stop_view(host);
-        self.hosts.stop(host);
+        self.hosts.stop(host, self.now_us());
         self.disks.forget_waiting(host);
         self.follow_stop(host, identity);
         self.reset_connections(host, is_host_down);

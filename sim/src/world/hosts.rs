@@ -70,8 +70,8 @@ impl Hosts {
     }
 
     /// Ends the process on a host that runs one.
-    pub(super) fn stop(&mut self, id: HostId) {
-        self.get_mut(id).stop();
+    pub(super) fn stop(&mut self, id: HostId, now_us: u64) {
+        self.get_mut(id).stop(now_us);
         self.running -= 1;
     }
 

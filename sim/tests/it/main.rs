@@ -27,6 +27,7 @@ mod real;
 mod reference;
 mod requests;
 mod restarts;
+mod retention;
 mod scenarios;
 mod specs;
 mod spread;

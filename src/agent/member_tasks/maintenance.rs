@@ -33,6 +33,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(200);
 const SAVE_PAUSE: Duration = Duration::from_millis(5);
 /// The same if members have only restarted.
 const RESTARTS_PAUSE: Duration = Duration::from_millis(200);
+/// An unchanged member list is stored so often within the shortest retention. After a crash, its date tells how long ago the members were alive.
+const SAVES_PER_RETENTION: u32 = 8;
 /// Managers exchange secrets every so many runs, even without a change.
 const MANAGER_SYNC_EVERY: u32 = 6;
 
@@ -67,6 +69,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         tracing::error!(%error, "an interrupted rotation of a join token was not finished; rotate the token again");
     }
     move_attachments(trust, core).await;
+    let retention = core.query(Node::shortest_retention).await.unwrap_or(Duration::MAX);
     for run in 0_u32.. {
         let changed = async {
             match core.wait(|progress| triggers(progress) > changes).await {
@@ -80,6 +83,9 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         changes = triggers(&core.progress());
         let since_save = saved_at.elapsed() / u32::try_from(saved.members.len().max(1)).unwrap_or(u32::MAX);
         if since_save >= SAVE_PAUSE && save_contacts(core, state, &mut saved, since_save >= RESTARTS_PAUSE).await {
+            saved_at = Instant::now();
+        } else if since_save >= RESTARTS_PAUSE && saved_at.elapsed() >= retention / SAVES_PER_RETENTION {
+            save_contacts_again(core, state, &mut saved).await;
             saved_at = Instant::now();
         }
         save_outages(core, state).await;
@@ -193,7 +199,12 @@ pub(in crate::agent) async fn save_contacts(
 ) -> bool {
     let known = |node: &Node| (node.contacts(), node.known_members());
     let is_complete = core.progress().is_complete;
-    let Ok((contacts, members)) = core.query(known).await else { return false };
+    let Ok((contacts, mut members)) = core.query(known).await else { return false };
+    let now_ms = unix_ms(SystemTime::now());
+    for member in &mut members {
+        member.alive_ms.get_or_insert(now_ms);
+    }
+
     let key =
         |member: &KnownMember| (member.meta.head.owner, member.meta.head.version.generation, member.down_since_ms);
     let is_only_member = is_complete && members.is_empty();
@@ -213,6 +224,18 @@ pub(in crate::agent) async fn save_contacts(
         Err(error) => tracing::warn!(%error, "contacts not saved"),
     }
     true
+}
+
+/// Stores an unchanged member list with the present date. After a failure, `saved` still describes the file.
+async fn save_contacts_again(core: &CoreHandle, state: &SharedState, saved: &mut SavedContacts) {
+    if saved.members.is_empty() {
+        return;
+    }
+    let mut again = SavedContacts::default();
+    save_contacts(core, state, &mut again, true).await;
+    if !again.members.is_empty() {
+        *saved = again;
+    }
 }
 
 /// Stores the services that are down or gone, if they have changed.

@@ -174,21 +174,26 @@ struct ContactsFile {
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredMember {
     down_since_ms: Option<u64>,
+    /// Until when this node knew it to be alive. 0.9.0 drops the field when it writes the file, so it is never outdated after a downgrade.
+    #[serde(default)]
+    alive_ms: Option<u64>,
     /// Its signed node metadata, as in messages between nodes.
     #[serde(with = "hex")]
     meta: Vec<u8>,
 }
 
 impl From<KnownMember> for StoredMember {
-    fn from(KnownMember { meta, down_since_ms }: KnownMember) -> Self {
-        Self { down_since_ms, meta: codec::encode(&meta) }
+    fn from(KnownMember { meta, down_since_ms, alive_ms }: KnownMember) -> Self {
+        Self { down_since_ms, alive_ms, meta: codec::encode(&meta) }
     }
 }
 
 impl StoredMember {
-    fn known(self) -> Option<KnownMember> {
-        let meta = codec::decode::<SignedMeta, RECORD_LIMIT>("stored member", &self.meta).ok()?;
-        Some(KnownMember { meta, down_since_ms: self.down_since_ms })
+    /// `written_ms`: the date of the file, for the files of earlier versions.
+    fn known(self, written_ms: Option<u64>) -> Option<KnownMember> {
+        let Self { down_since_ms, alive_ms, meta } = self;
+        let meta = codec::decode::<SignedMeta, RECORD_LIMIT>("stored member", &meta).ok()?;
+        Some(KnownMember { meta, down_since_ms, alive_ms: alive_ms.or(down_since_ms).or(written_ms) })
     }
 }
 
@@ -796,7 +801,9 @@ impl StateDir {
                 let ContactsFile { contacts, members, is_complete, unknown, format: _ } = file.unwrap_or_default();
                 self.unknown_contacts = unknown;
                 let is_only_member = is_complete && members.is_empty();
-                let members: Vec<_> = members.into_iter().filter_map(StoredMember::known).collect();
+                let written_s = fs::metadata(&path).ok().and_then(|file| u64::try_from(file.mtime()).ok());
+                let written_ms = written_s.map(|seconds| seconds.saturating_mul(1_000));
+                let members: Vec<_> = members.into_iter().filter_map(|member| member.known(written_ms)).collect();
                 return (contacts, Some(members).filter(|members| is_only_member || !members.is_empty()));
             }
             Err(error) => error.with_remedy("no action is needed once this node reaches a member"),
@@ -964,6 +971,17 @@ mod tests {
 
     fn id(n: u8) -> NodeId {
         NodeId::from_bytes([n; 16])
+    }
+
+    #[test]
+    fn stored_member_without_a_date_was_alive_until_it_went_down_or_the_file_was_written() {
+        let file = include_bytes!("../../../tests/released/0.8.0/state/1/contacts.json");
+        let alive_ms = |down_since_ms, alive_ms| {
+            let member = serde_json::from_slice::<ContactsFile>(file).unwrap().members.remove(0);
+            assert_eq!(member.alive_ms, None);
+            StoredMember { down_since_ms, alive_ms, ..member }.known(Some(9)).unwrap().alive_ms
+        };
+        assert_eq!([alive_ms(None, None), alive_ms(Some(5), None), alive_ms(Some(5), Some(2))], [9, 5, 2].map(Some));
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub struct Config {
     /// * Lower: a shorter list.
     /// * Higher: operators see them longer.
     pub left_retention: Duration,
-    /// How long nodes that are down are listed.
+    /// How long nodes that are down are listed. The time that this node spends off, alone or in a minority does not count.
     /// * Lower: a shorter list.
     /// * Higher: operators see them longer, and other members search for them longer.
     pub down_retention: Duration,
@@ -183,6 +183,11 @@ impl Config {
             rejoin_interval: Duration::from_millis(200),
             ..Self::lan()
         }
+    }
+
+    /// The shortest time after which this node may stop listing a member that is down or has left.
+    pub fn shortest_retention(&self) -> Duration {
+        self.left_retention.min(self.down_retention).min(self.forget_after.unwrap_or(Duration::MAX))
     }
 
     /// Time between two probes of foca's, beside the heartbeats. They carry SWIM updates and digests.

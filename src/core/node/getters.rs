@@ -232,6 +232,11 @@ impl Node {
         self.members.known_members(&self.core, &self.spec)
     }
 
+    /// See [`Config::shortest_retention`](super::Config::shortest_retention). The caller stores [`Node::known_members`] several times within it.
+    pub fn shortest_retention(&self) -> std::time::Duration {
+        self.core.config.shortest_retention()
+    }
+
     /// Whether [`Node::known_members`] has any.
     pub fn knows_other_members(&self) -> bool {
         self.members.knows_other_members(&self.core, &self.spec)

@@ -391,7 +391,7 @@ impl Node {
             Request::CompareMembers { bucket_count, buckets, versions } => {
                 Reply::MemberDifferences(members.compare_members(parts.core, now, (bucket_count, &buckets), &versions))
             }
-            Request::FetchMeta { owners } => Reply::Meta(members.metas_of(parts.core, &owners)),
+            Request::FetchMeta { owners } => Reply::Meta(members.fetch_known_metas(parts, &owners)),
             Request::CompareSpecs { from, to, versions } => {
                 parts.spec.compare(members.list().protocol_of(peer.id), from, to, &versions)
             }
@@ -552,7 +552,7 @@ impl Node {
             (RpcPurpose::FetchMeta, Reply::Meta(metas)) => {
                 metas.iter().for_each(|meta| members.handle_announced_meta(parts, now, peer.id, meta));
             }
-            (RpcPurpose::FindForgotten, Reply::Meta(metas)) => members.forget_forgotten(parts, now, &metas),
+            (RpcPurpose::FindForgotten, Reply::Meta(metas)) => members.forget_departed(parts, now, peer.id, &metas),
             (
                 RpcPurpose::AwaitAck(nonce),
                 Reply::HasSpecs(true) | Reply::Endpoints(EndpointReply::HasVersion(true)),

@@ -3,6 +3,7 @@
 
 mod address_reuse;
 mod ca_rotation;
+mod departed;
 mod digests;
 mod member_buckets;
 mod member_sync;

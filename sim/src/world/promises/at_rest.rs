@@ -9,6 +9,7 @@ use super::calm::{Harm, Look};
 use super::deadlines::REAP_US;
 use crate::checks::{Excuse, Rule};
 use crate::report::units::span;
+use crate::scenario::plan::What;
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::rare_states::Rare;
@@ -129,15 +130,36 @@ impl World {
         }
     }
 
+    /// Notes the nodes whose retention may stand still: they are isolated, alone or in a minority.
+    pub(super) fn note_minorities(&mut self) {
+        for host in self.running().collect::<Vec<_>>() {
+            let rows = || self.oracle.view(host).iter().map(|(_, row)| row.status);
+            let ready = 1 + rows().filter(|status| *status == Status::Ready).count();
+            let lost = rows().filter(|status| matches!(status, Status::Down | Status::Suspect)).count();
+            let is_isolated = self.host(host).driver().is_some_and(|driver| driver.view().is_isolated);
+            if is_isolated || lost > ready || ready == 1 && lost > 0 {
+                self.promises.minority_us.insert(host, self.now_us());
+            }
+        }
+    }
+
     /// Members that are down or have left do not outstay their retention time.
     fn judge_retention(&mut self, observer: HostId) {
         let (config, host) = (self.cluster.config(), self.host(observer));
         let limit_us = micros(config.down_retention.max(config.left_retention)) + REAP_US + STILL_US;
+        // The retention of a member that is down goes on with the first whole interval of clean-up in contact with others.
+        let contact_us = self.promises.minority_us.get(&observer).map_or(0, |last_us| last_us + REAP_US);
+        let stops =
+            self.disturbances(Harm::Silence).filter(|fault| matches!(fault.fault.what, What::Pause | What::Freeze));
+        let awake_us = Self::over_since(stops.filter(|fault| fault.hits(observer))).unwrap_or(self.now_us());
+        let counts_from_us =
+            |status| host.started_us().max(awake_us).max(if status == Status::Down { contact_us } else { 0 });
+        let ran_us = |status| self.now_us().saturating_sub(counts_from_us(status));
         let listed_us = |since_ms: u64| host.now(self.now_us()).unix_ms.saturating_sub(since_ms) * 1_000;
         let old = self.oracle.view(observer).iter().find(|(_, row)| {
             matches!(row.status, Status::Down | Status::Left)
                 && row.identity.generation > 0
-                && listed_us(row.since_ms).min(self.now_us() - host.started_us()) > limit_us
+                && listed_us(row.since_ms).min(ran_us(row.status)) > limit_us
         });
         let old = old.and_then(|(member, _)| self.oracle.members.host(member));
         self.promise(Rule::Rest, old.is_none(), |_| {

@@ -48,6 +48,9 @@ impl World {
         if old.is_none() {
             self.promises.listed_us.insert((observer, member), now_us);
         }
+        if old.is_some_and(|old| old.status.is_up()) {
+            self.promises.starts.up_until_us.insert((observer, member), now_us);
+        }
         if identity.generation > 0 {
             self.note_meeting(observer);
         }
@@ -295,8 +298,11 @@ impl World {
     fn judge_unlisting(&mut self, observer: HostId, cause: Cause, (member, old): (usize, &Member)) {
         let (identity, config) = (old.swim.identity, self.cluster.config());
         let has_reason = match cause {
-            // The row from the disk gives way to what a member tells.
-            _ if identity.generation == 0 => true,
+            // A row from the disk. The node counts the time from when it last knew the member to be alive.
+            Cause::Reaped if identity.generation == 0 => {
+                let up_us = self.promises.starts.up_until_us.get(&(observer, member));
+                up_us.is_none_or(|up_us| up_us + micros(self.retention()) <= self.now_us() + self.age_error_us())
+            }
             Cause::Spec(_) => self.oracle.specs.is_removed(identity.id),
             Cause::Replaced(by) => {
                 self.oracle.members.find(by).is_some_and(|by| self.oracle.members.had_address(by, identity.addr))

@@ -96,6 +96,8 @@ pub(super) struct Promises {
     buried: BTreeSet<(HostId, u64, usize, u64)>,
     /// The members that the present process of each host has listed as down for the whole retention time.
     forgotten: BTreeSet<(HostId, u64, usize)>,
+    /// When each host was last isolated, alone or in a minority.
+    minority_us: BTreeMap<HostId, u64>,
     contents: BTreeMap<TableId, views::Content>,
     /// The entry that the entry in force has replaced, by host, process and key.
     replaced: BTreeMap<(HostId, u64, SpecKey), Arc<SpecEntry>>,
@@ -144,6 +146,7 @@ impl World {
         self.judge_addresses();
         self.judge_open_waits(&look);
         self.judge_open_doctors();
+        self.note_minorities();
         self.judge_rest(&look);
     }
 

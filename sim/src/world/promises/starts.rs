@@ -21,6 +21,8 @@ pub(super) struct Starts {
     met_us: BTreeMap<(HostId, u64), u64>,
     /// When a process that was joined has last stopped on each host.
     joined_until_us: BTreeMap<HostId, u64>,
+    /// Until when any process of each host has listed a member as up, once it no longer does.
+    pub(super) up_until_us: BTreeMap<(HostId, usize), u64>,
 }
 
 impl World {
@@ -32,6 +34,9 @@ impl World {
 
     /// The node on `host` is about to stop.
     pub(super) fn note_last_view(&mut self, host: HostId) {
+        let now_us = self.now_us();
+        let up = self.oracle.view(host).iter().filter(|(_, row)| row.status.is_up());
+        self.promises.starts.up_until_us.extend(up.map(|(member, _)| ((host, member), now_us)));
         if self.is_joined(host) {
             self.promises.starts.joined_until_us.insert(host, self.now_us());
         }
@@ -45,7 +50,7 @@ impl World {
     /// The node on `host` says for the first time that it is joined.
     pub(super) fn judge_joining(&mut self, host: HostId) {
         let stored = self.host(host).stored_members().to_vec();
-        for KnownMember { meta, down_since_ms } in stored {
+        for KnownMember { meta, down_since_ms, .. } in stored {
             let Some(member) = self.oracle.members.find(meta.head.owner) else { continue };
             self.judge_stored_member(host, meta.head.owner, member);
             if down_since_ms.is_none() {

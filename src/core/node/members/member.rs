@@ -165,6 +165,8 @@ pub struct KnownMember {
     pub meta: SignedMeta,
     /// Since when it is down, in milliseconds since the Unix epoch; none: it is not down.
     pub down_since_ms: Option<u64>,
+    /// Until when this node knew it to be alive, in the same unit. None: it still does, and the caller stores the present time.
+    pub alive_ms: Option<u64>,
 }
 
 impl KnownMember {

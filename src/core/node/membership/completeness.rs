@@ -7,6 +7,7 @@
 //! | some time after the first sync: see [`patience`] | the members that are still unheard count as down |
 //!
 //! In each case, the node first lists the members that it remembers and has not heard of. Programs count majorities in a complete list.
+//! Before that, it asks the node that vouches which of the old members have [`departed`](super::departed).
 //!
 //! The first two rows work together. If no responder of a sync has vouched for a network, this node needs the table of each member of that network.
 //! If it has no table of a member, the member may have no endpoints, or the table may be missing. Only a sync with that member tells, so this node starts one.
@@ -103,6 +104,7 @@ impl Members {
                 let Completeness { vouched, presumed, .. } = &mut self.completeness;
                 let scopes = if readiness == Readiness::New { presumed } else { vouched };
                 scopes.extend(parts.endpoints.store().scopes_with(peer));
+                self.ask_for_departed(parts, now, peer);
             }
         }
         if !parts.core.phase.has_synced() {
@@ -115,7 +117,8 @@ impl Members {
         let store = parts.endpoints.store();
         let lacking = self.list.iter_active().filter(|member| !self.has_tables_of(store, member)).count();
         let deadline = *self.completeness.first_sync.get_or_insert(now.mono) + patience(&parts.core.config);
-        if has_members && lacking == 0 || now.mono >= deadline || parts.core.config.has(Mutant::TrustFirstSync) {
+        let has_all = has_members && lacking == 0 && !self.awaits_departed(parts.core, now);
+        if has_all || now.mono >= deadline || parts.core.config.has(Mutant::TrustFirstSync) {
             self.list_known_members(parts, now);
             return self.set_complete(parts.core);
         }
@@ -173,8 +176,7 @@ impl Members {
 
     /// Whether a member runs in another process than before the start of this node. Then it probably waits, too.
     fn has_restarted(&self, member: &MemberRef<'_>) -> bool {
-        let before = self.known.iter().find(|known| known.id() == member.swim.identity.id);
-        before.is_some_and(|known| self.has_restarted_since(&known.meta))
+        self.remembered(member.swim.identity.id).is_some_and(|known| self.has_restarted_since(&known.meta))
     }
 
     /// Whether the owner of this metadata is listed with a later process.

@@ -1,8 +1,6 @@
 //! Leaving the cluster, and removing old members from the list (reaping).
 //!
-//! A member that is down or has left stays listed for its tombstone timeout, by this node's own wall clock. If the
-//! clock jumps ahead, such a member leaves this node's list early. Nothing else depends on it: a member that is alive
-//! is not reaped, and spec entries do not expire.
+//! A member that is down or has left stays listed for its [`retention`](super::retention), or until another node has its address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -30,17 +28,6 @@ const LEAVE_PUSHES_MAX: usize = 12;
 const LEAVES_ASKED_AT_ONCE: usize = 4;
 /// After this time, half of the wrong failure reports are forgotten.
 const WRONG_REPORTS_HALF_LIFE: Duration = Duration::from_secs(600);
-/// Members that fail within so many milliseconds have failed at once.
-const AT_ONCE_MS: u64 = 30_000;
-
-/// Whether as many members have failed at once as were left afterwards. `lost_ms`: when each member failed.
-fn has_lost_half_at_once(ready: usize, mut lost_ms: Vec<u64>) -> bool {
-    lost_ms.sort_unstable();
-    lost_ms.iter().enumerate().any(|(first, at_ms)| {
-        let end = lost_ms.partition_point(|other_ms| *other_ms <= at_ms.saturating_add(AT_ONCE_MS));
-        end - first >= ready + lost_ms.len() - end
-    })
-}
 
 impl Members {
     // ---- leaving -------------------------------------------------------------------------------------------------
@@ -118,6 +105,7 @@ impl Members {
             self.update_own_meta(parts.core, now, |_| {});
         }
         self.return_if_held_down(parts, now);
+        self.count_retention(now, parts.detector.health().is_isolated());
         for (id, cause) in self.expired(parts.core, self.down_retention(parts), now) {
             if let Some(meta) = self.list.signed_meta(id) {
                 self.forgotten.add(meta);
@@ -127,7 +115,7 @@ impl Members {
             }
             self.forget_member(parts, now, id, cause);
         }
-        self.ask_for_forgotten(parts, now);
+        self.ask_for_departed_in_turn(parts, now);
         self.list.remove_pending();
         self.list.refresh_distances();
         if now.mono >= self.reports_halved + WRONG_REPORTS_HALF_LIFE {
@@ -136,19 +124,12 @@ impl Members {
         }
     }
 
-    /// How long members that are down stay listed. The smaller side of a partition keeps them: it has to find the other side again,
-    /// and must not take itself for the whole cluster.
+    /// How long members that are down stay listed. `forget_after` is too short if this node may be on one of two equal sides of a partition:
+    /// it has to find the other side again.
     fn down_retention(&self, parts: &Parts<'_>) -> Duration {
         let Config { down_retention, forget_after, .. } = parts.core.config;
         let forget_after = forget_after.filter(|_| !self.may_be_cut_off(parts.detector.health().is_isolated()));
         forget_after.map_or(down_retention, |forget_after| forget_after.min(down_retention))
-    }
-
-    /// Whether this node may be on the smaller side of a partition.
-    pub(in crate::node) fn may_be_cut_off(&self, is_isolated: bool) -> bool {
-        let ready = 1 + self.list.iter().filter(|member| member.status == Status::Ready).count();
-        let lost = self.list.iter().filter(|member| matches!(member.status, Status::Down | Status::Suspect));
-        is_isolated || has_lost_half_at_once(ready, lost.map(|member| member.since_ms).collect())
     }
 
     /// Members to be removed now, and why.
@@ -158,8 +139,6 @@ impl Members {
         let keeps_managers = config.forget_after.is_some()
             && self.own_member(core).role() != Some(Role::Manager)
             && self.list.iter_active().all(|member| member.role() != Some(Role::Manager));
-        // The time that this node was off, or alone, does not count for members that it knows from its disk only.
-        let has_run = |timeout| now.mono - self.started > timeout && self.list.active_count() > 0;
         let expired = self.list.iter().filter_map(|member| {
             let former = member.swim.identity;
             let timeout = match member.status {
@@ -172,7 +151,7 @@ impl Members {
                 member.status == Status::Down
                     && (new.took_over_from(&former) || self.has_stayed(config, now, new.id, member.since_ms))
             });
-            let is_past = now.since(member.since_ms) > timeout && (!is_known_only(&former) || has_run(timeout));
+            let is_past = self.retention.of(former.id).is_some_and(|absence| absence.counted > timeout);
             let replaced = successor.map(|new| (former.id, Cause::Replaced(new.id)));
             replaced.or(is_past.then_some((former.id, Cause::Reaped)))
         });
@@ -197,27 +176,5 @@ impl Members {
         }
         let alive = identities(Status::Ready).chain([me]);
         alive.filter(|alive| contested.contains(&alive.addr)).map(|alive| (alive.addr, alive)).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_that_fail_together_count_against_all_that_outlive_them() {
-        let rows: [(usize, &[u64], bool); 7] = [
-            (1, &[], false),
-            (1, &[0], true),
-            (3, &[0, 1], false),
-            (2, &[0, 1], true),
-            (3, &[0, 100, 200, 300], false),
-            (3, &[300, 0, 301, 302], true),
-            (2, &[0, 1, 100], false),
-        ];
-        for (ready, lost_s, expected) in rows {
-            let lost_ms = lost_s.iter().map(|at| at * 1_000).collect();
-            assert_eq!(has_lost_half_at_once(ready, lost_ms), expected, "{ready} {lost_s:?}");
-        }
     }
 }

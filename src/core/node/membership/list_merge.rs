@@ -7,7 +7,7 @@
 //! * Received members are merged some at a time. Each costs the verification of a signature, and datagrams wait meanwhile.
 //! * A node that has heard of a long list has not synced until it has that list, whatever other syncs it has finished.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -21,7 +21,6 @@ use crate::node::parts::Parts;
 use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
-use crate::wire::readiness::Readiness;
 use crate::wire::rpc::{
     Digest, Liveness, MEMBER_BUCKETS_MAX, MemberBuckets, MemberDifferences, MemberEntry, MemberVersion, Request,
 };
@@ -70,11 +69,6 @@ impl Sync {
     const fn addr(&self) -> SocketAddr {
         self.meta.head.addr
     }
-
-    /// What the responder has said about itself.
-    fn told(&self) -> (&SignedMeta, Readiness) {
-        (&self.meta, Readiness::of(self.responder.endpoints))
-    }
 }
 
 #[derive(Debug)]
@@ -86,8 +80,6 @@ struct Comparison {
     /// The buckets that may differ, and that this node has not asked for yet.
     left: Vec<u16>,
     asked: Instant,
-    /// Where the responder's list differs from what this node has merged: whether the responder lists a node.
-    is_listed: BTreeMap<NodeId, bool>,
 }
 
 /// What the responder lacks.
@@ -191,7 +183,6 @@ impl Members {
         };
         let Some(sync) = self.begin_sync(parts.core, responder, &theirs, theirs.len()) else { return };
         let listed: BTreeMap<_, _> = theirs.iter().map(|entry| (entry.id(), MemberVersion::from(entry))).collect();
-        self.compare_known_members(parts, now, sync.told(), |_, id| listed.contains_key(&id));
         let own = self.versions_in(parts.core, 1, &[0]).into_iter();
         let is_outdated = |own: &MemberVersion| listed.get(&own.id).is_some_and(|known| is_news(known, own));
         let lacking = own.filter(|own| !listed.contains_key(&own.id) || is_outdated(own));
@@ -226,8 +217,7 @@ impl Members {
             offers.pop_front();
         }
         let left = (0..).take(buckets.digests.len()).collect();
-        let is_listed = BTreeMap::new();
-        offers.push_back(Comparison { sync, number: 0, theirs: buckets, left, asked: now.mono, is_listed });
+        offers.push_back(Comparison { sync, number: 0, theirs: buckets, left, asked: now.mono });
         self.merge_lists(parts, now);
     }
 
@@ -240,11 +230,6 @@ impl Members {
         page: Option<MemberDifferences>,
     ) {
         if let Some(MemberDifferences { members, outdated, unlisted }) = page {
-            if let Some(running) = self.lists.running.as_mut().filter(|running| running.number == number) {
-                let told = members.iter().map(|entry| (entry.id(), true)).chain(unlisted.iter().map(|id| (*id, false)));
-                let known: BTreeSet<_> = self.known.iter().map(|member| member.id()).collect();
-                running.is_listed.extend(told.filter(|(id, _)| known.contains(id)));
-            }
             let ids = outdated.into_iter().map(|id| (id, true)).chain(unlisted.into_iter().map(|id| (id, false)));
             let then = Then::NextPage(number, self.lacking(parts.core, now, ids.collect::<BTreeMap<_, _>>()));
             self.lists.received.push_back(Message::new(members, then));
@@ -365,16 +350,11 @@ impl Members {
     }
 
     fn ask_for_page(&mut self, parts: &mut Parts<'_>, now: Now, mut comparison: Comparison) {
-        let Comparison { sync, number, theirs, left, is_listed, .. } = &mut comparison;
+        let Comparison { sync, number, theirs, left, .. } = &mut comparison;
         if self.has_restarted_since(&sync.meta) {
             return self.comparison_failed(parts.core, now);
         }
         if left.is_empty() {
-            let has_entry = |members: &Self, id| {
-                members.list.identity(id).is_some_and(|identity| members.list.is_signed(&identity))
-            };
-            let is_listed = |members: &Self, id| is_listed.get(&id).copied().unwrap_or_else(|| has_entry(members, id));
-            self.compare_known_members(parts, now, sync.told(), is_listed);
             return self.finish(parts, now, sync);
         }
         let buckets = left.split_off(left.len().saturating_sub(PAGE_BUCKETS));

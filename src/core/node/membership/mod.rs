@@ -19,6 +19,7 @@
 //! | `completeness` | when the lists of a node that starts are complete |
 //! | `buckets`, `list_merge` | how two lists find their differences; how the requester of a sync gets and merges them |
 //! | `refutation`, `leave_reap` | this node's identity; leaving, and removing old members |
+//! | `retention`, `departed` | how long old members stay listed; members that the others have forgotten meanwhile |
 //! | `forgotten` | members that have left the list |
 //! | `known_members` | members of the last process, from the disk |
 //! | `cut_off` | whether this node has heard no other node for long |
@@ -30,6 +31,7 @@ mod buckets;
 mod clocks;
 mod completeness;
 mod cut_off;
+mod departed;
 mod first_sync;
 mod foca_adapter;
 mod foca_config;
@@ -46,6 +48,7 @@ pub(in crate::node) mod preformed_cluster;
 mod probes;
 pub(in crate::node) mod push_pull;
 mod refutation;
+mod retention;
 mod suspicion_limit;
 mod sync_schedule;
 mod updates;
@@ -57,13 +60,14 @@ use rand::rngs::ChaCha12Rng;
 
 use self::clocks::Clocks;
 use self::completeness::Completeness;
+use self::departed::Question;
 use self::first_sync::FirstSync;
 use self::foca_adapter::FocaAdapter;
 use self::forgotten::Forgotten;
-use self::known_members::Question;
 use self::list_merge::ListMerge;
 use self::meta_exchange::MetaExchange;
 use self::refutation::OwnGenerations;
+use self::retention::Retention;
 use self::suspicion_limit::SuspicionLimit;
 use self::sync_schedule::SyncSchedule;
 use super::config::Config;
@@ -101,7 +105,7 @@ pub(in crate::node) struct Members {
     /// Members that the last process of this node knew.
     known: Vec<KnownMember>,
     question: Question,
-    started: Instant,
+    retention: Retention,
     clocks: Clocks,
 }
 
@@ -134,7 +138,7 @@ impl Members {
             forgotten: Forgotten::default(),
             known: Vec::new(),
             question: Question::default(),
-            started: now.mono,
+            retention: Retention::default(),
             clocks: Clocks::default(),
         }
     }

@@ -204,7 +204,8 @@ impl Members {
             return;
         }
         let is_known = owner == me || self.list.signed_meta(owner).is_some();
-        if !is_known && self.is_outdated(&parts.core.config, now, &meta.head) {
+        // A member from the disk looks old after a long outage, too.
+        if !is_known && self.is_outdated(&parts.core.config, now, &meta.head) && self.remembered(owner).is_none() {
             parts.core.stats.meta_refused += 1;
             return;
         }

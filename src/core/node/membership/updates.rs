@@ -66,6 +66,7 @@ impl Members {
             self.note_maintenance(parts.detector, now, id);
             self.end_maintenance_of_predecessor(parts, now, new.swim);
         }
+        self.note_absence(now, old.as_ref(), &new);
         if old.is_none() {
             self.probe_stranger(parts, now, new.swim);
         }
@@ -108,6 +109,7 @@ impl Members {
     /// Removes a member that is not active, here and in foca.
     pub(in crate::node) fn forget_member(&mut self, parts: &mut Parts<'_>, now: Now, id: NodeId, cause: Cause) {
         self.known.retain(|member| member.id() != id);
+        self.retention.remove(id);
         let Some(old) = self.list.remove(id) else { return };
         parts.detector.forget(id);
         parts.core.channel.remove_peer(id);

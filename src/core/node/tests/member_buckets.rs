@@ -100,7 +100,7 @@ fn node_keeps_its_known_members_if_the_responder_restarts_between_its_digests_an
     let mut two = node(2, &[], members.clone());
     two.set_complete(NOW);
     let metas = members.into_iter().map(|member| member.meta).chain(two.metas_of(&[id(2)]));
-    let known = metas.map(|meta| KnownMember { meta, down_since_ms: None }).collect();
+    let known = metas.map(|meta| KnownMember { meta, down_since_ms: None, alive_ms: None }).collect();
     // Node 1 asks its silent contact for the whole list, so it asks node 2 for digests.
     let mut one = Node::new(start(vec![addr(3)], known), NOW);
     one.handle_timeout(NOW);

@@ -18,7 +18,8 @@ fn reaped_member_is_removed_from_foca() {
     let mut harness = Harness::new();
     harness.receive_update(identity(3), 0, Liveness::Alive);
     harness.receive_update(identity(3), 0, Liveness::Down);
-    harness.node.handle_timeout(after((Config::patient().down_retention.as_secs() + 20) * 1_000));
+    harness.node.core.config.down_retention = Duration::from_secs(5);
+    harness.node.reap(after(10_000));
     assert_eq!(harness.status(3), None);
     assert_eq!(harness.node.member_list_errors(), [""; 0]);
 }
@@ -197,7 +198,7 @@ fn known_member(n: u8, signed_hours_ago: u64) -> KnownMember {
     let head = Head { signed_at_s, ..signed_meta(n, 1, &node_meta(n)).head };
     let credential = fixture::credential(cluster(), id(n), Role::Worker, NOW.unix_ms);
     let meta = SignedMeta::sign(cluster(), &credential, head, &node_meta(n));
-    KnownMember { meta, down_since_ms: Some(signed_at_s * 1_000) }
+    KnownMember { meta, down_since_ms: Some(signed_at_s * 1_000), alive_ms: Some(signed_at_s * 1_000) }
 }
 
 /// Lets time pass in steps, up to `until_ms` after [`NOW`]. Node 2 answers probes. Returns the first
@@ -247,23 +248,6 @@ fn member_that_a_running_member_has_forgotten_is_removed() {
         let known = if is_still_known { vec![known_member(3, 48).meta] } else { Vec::new() };
         node.handle_reply(now, question, Ok((worker(2), &Reply::Meta(known).to_bytes())));
         assert_eq!(is_listed(&node), is_still_known);
-    }
-}
-
-#[test]
-fn member_that_was_down_is_forgotten_only_if_a_peer_that_ran_before_its_end_does_not_list_it() {
-    for (peer_hours, is_kept) in [(3, false), (1, true)] {
-        let started_generation = NOW.unix_ms / 1_000 - peer_hours * 3_600;
-        let peer = signed_meta(2, 1, &NodeMeta { started_generation, ..node_meta(2) });
-        // The last process of node 1 has listed node 3 as down only after the start of node 2.
-        let down = KnownMember { down_since_ms: Some(NOW.unix_ms), ..known_member(3, 2) };
-        let known = vec![KnownMember { meta: peer.clone(), down_since_ms: None }, down];
-        let mut node = Node::new(start(vec![addr(2)], known), NOW);
-        let (now, sync) = next_request(&mut node, 100, |request| matches!(request, Request::Sync { .. })).unwrap();
-        let members = Some(vec![MemberEntry { meta: peer, ..member_entry(2, Liveness::Alive) }]);
-        let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
-        node.handle_reply(now, sync, Ok((worker(2), &reply)));
-        assert_eq!(node.known_members().iter().any(|member| member.id() == id(3)), is_kept, "{peer_hours}");
     }
 }
 

@@ -28,7 +28,8 @@ fn nodes_of_the_last_process_count_until_this_one_has_heard_of_them() {
     let lowest = |contacts, known_members| Node::new(start(contacts, known_members), NOW).lowest_protocol();
     assert_eq!(lowest(Vec::new(), Vec::new()), Protocol::LATEST, "the first node of a cluster");
     assert_eq!(lowest(vec![addr(2)], Vec::new()), Protocol(1), "a node that joins");
-    let known = |latest| vec![KnownMember { meta: speaking(2, 1, 1, latest, false), down_since_ms: None }];
+    let known =
+        |latest| vec![KnownMember { meta: speaking(2, 1, 1, latest, false), down_since_ms: None, alive_ms: None }];
     assert_eq!([1, 2].map(|latest| lowest(Vec::new(), known(latest))), [Protocol(1), Protocol(2)]);
 }
 
