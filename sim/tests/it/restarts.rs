@@ -167,3 +167,28 @@ fn goodbye_reaches_the_only_member_that_does_not_restart_at_the_same_time() {
         assert_eq!(world.status(hosts[0], hosts[1]), Some(Status::Ready), "seed {seed}");
     }
 }
+
+#[test]
+fn nodes_without_datagrams_that_list_each_other_as_down_recover_through_the_sync() {
+    for (seed, profile) in (1..).zip(PROFILES) {
+        for blocked_ways in [1, 2] {
+            let (mut world, hosts) = crate::cluster(Setup { node: profile.clone(), ..Setup::new(seed) }, 2);
+            world.cut_udp(&hosts[..1], &hosts[1..]);
+            if blocked_ways == 2 {
+                world.cut_udp(&hosts[1..], &hosts[..1]);
+            }
+            world.run_for(10 * SECOND);
+            let cut = world.split(&hosts[..1], &hosts[1..]);
+            let are_down = |world: &World| {
+                [world.status(hosts[0], hosts[1]), world.status(hosts[1], hosts[0])] == [Some(Status::Down); 2]
+            };
+            world.run_until(world.now_us() + 60 * SECOND, are_down).expect("both are down");
+
+            world.heal(cut);
+            world.run_until(world.now_us() + 5 * SECOND, World::has_converged).expect("both are ready");
+            world.run_for(60 * SECOND);
+            let generations = hosts.iter().map(|host| world.node(*host).unwrap().stats().new_generations);
+            assert_eq!(generations.collect::<Vec<_>>(), [1, 1], "seed {seed}, {blocked_ways}");
+        }
+    }
+}

@@ -385,7 +385,7 @@ impl Node {
                 return members.serve_sync(parts, now, peer, *sender, digest);
             }
             Request::PushMembers { members: entries } => {
-                members.members_pushed(parts, now, entries);
+                members.members_pushed(parts, now, peer.id, entries);
                 Reply::Done
             }
             Request::CompareMembers { bucket_count, buckets, versions } => {
@@ -516,7 +516,7 @@ impl Node {
                 parts.spec.fetch_deletions_soon(parts.core, now);
             }
             (RpcPurpose::CompareMembers(number), Reply::MemberDifferences(page)) => {
-                members.page_received(parts, now, number, Some(page));
+                members.page_received(parts, now, number, Some((peer.id, page)));
                 parts.spec.fetch_deletions_soon(parts.core, now);
             }
             (RpcPurpose::CompareMembers(number), _) => members.page_received(parts, now, number, None),

@@ -59,6 +59,7 @@ struct Sync {
     responder: Responder,
     /// The responder's own.
     meta: SignedMeta,
+    incarnation: u16,
     /// The members that it lists.
     count: usize,
     /// What its members have changed here.
@@ -101,14 +102,15 @@ enum Then {
 
 #[derive(Debug)]
 struct Message {
+    from: NodeId,
     members: VecDeque<MemberEntry>,
     changes: u64,
     then: Then,
 }
 
 impl Message {
-    fn new(members: Vec<MemberEntry>, then: Then) -> Self {
-        Self { members: members.into(), changes: 0, then }
+    fn new(from: NodeId, members: Vec<MemberEntry>, then: Then) -> Self {
+        Self { from, members: members.into(), changes: 0, then }
     }
 
     const fn is_push(&self) -> bool {
@@ -159,13 +161,19 @@ impl Members {
     // ---- what arrives --------------------------------------------------------------------------------------------
 
     /// Another node has pushed members. A few are in force when this returns: a node that leaves relies on that.
-    pub(in crate::node) fn members_pushed(&mut self, parts: &mut Parts<'_>, now: Now, members: Vec<MemberEntry>) {
+    pub(in crate::node) fn members_pushed(
+        &mut self,
+        parts: &mut Parts<'_>,
+        now: Now,
+        from: NodeId,
+        members: Vec<MemberEntry>,
+    ) {
         if members.len() <= MERGED_AT_ONCE {
             // A single member is news also for a node that joins: it may leave.
             let is_news = members.len() == 1 || parts.core.phase.has_synced();
-            return members.into_iter().for_each(|entry| self.merge(parts, now, entry, is_news));
+            return members.into_iter().for_each(|entry| self.merge(parts, now, from, entry, is_news));
         }
-        self.lists.received.push_back(Message::new(members, Then::Nothing));
+        self.lists.received.push_back(Message::new(from, members, Then::Nothing));
         self.merge_lists(parts, now);
     }
 
@@ -187,9 +195,10 @@ impl Members {
         let is_outdated = |own: &MemberVersion| listed.get(&own.id).is_some_and(|known| is_news(known, own));
         let lacking = own.filter(|own| !listed.contains_key(&own.id) || is_outdated(own));
         let lacking = self.lacking(parts.core, now, lacking.map(|own| (own.id, listed.contains_key(&own.id))));
+        let from = sync.responder.peer.id;
         let then = Then::Finish(Box::new(sync), lacking);
         self.lists.whole_until = Instant::ZERO;
-        self.lists.received.push_back(Message::new(theirs, then));
+        self.lists.received.push_back(Message::new(from, theirs, then));
         self.merge_lists(parts, now);
     }
 
@@ -208,7 +217,7 @@ impl Members {
         self.first_sync.short_reply_received(parts.core, now);
         let (revision, peer) = (parts.core.revision, sync.responder.peer.id);
         for entry in members.into_iter().take(2) {
-            self.merge(parts, now, entry, parts.core.phase.has_synced());
+            self.merge(parts, now, peer, entry, parts.core.phase.has_synced());
         }
         sync.changes = parts.core.revision - revision;
         let offers = &mut self.lists.offers;
@@ -221,18 +230,18 @@ impl Members {
         self.merge_lists(parts, now);
     }
 
-    /// The request for a page has ended; `None`: it has failed.
+    /// The request for a page has ended, with the responder and its page; `None`: it has failed.
     pub(in crate::node) fn page_received(
         &mut self,
         parts: &mut Parts<'_>,
         now: Now,
         number: u32,
-        page: Option<MemberDifferences>,
+        page: Option<(NodeId, MemberDifferences)>,
     ) {
-        if let Some(MemberDifferences { members, outdated, unlisted }) = page {
+        if let Some((from, MemberDifferences { members, outdated, unlisted })) = page {
             let ids = outdated.into_iter().map(|id| (id, true)).chain(unlisted.into_iter().map(|id| (id, false)));
             let then = Then::NextPage(number, self.lacking(parts.core, now, ids.collect::<BTreeMap<_, _>>()));
-            self.lists.received.push_back(Message::new(members, then));
+            self.lists.received.push_back(Message::new(from, members, then));
         } else if self.lists.running.take_if(|running| running.number == number).is_some() {
             self.comparison_failed(parts.core, now);
         }
@@ -247,13 +256,13 @@ impl Members {
         sent: &[MemberEntry],
         count: usize,
     ) -> Option<Sync> {
-        let meta = sent.iter().find(|entry| entry.id() == responder.peer.id)?.meta.clone();
+        let own = sent.iter().find(|entry| entry.id() == responder.peer.id)?;
         self.forgotten.heard(responder.peer.id);
         if !core.phase.has_synced() && count > 2 * (self.list.len() + 1) {
             self.lists.awaited = self.lists.awaited.max(count);
             core.lacks_members = true;
         }
-        Some(Sync { responder, meta, count, changes: 0 })
+        Some(Sync { responder, meta: own.meta.clone(), incarnation: own.incarnation, count, changes: 0 })
     }
 
     /// `ids`: the members that the responder lacks or has in an earlier state, each with whether it lists them.
@@ -284,7 +293,7 @@ impl Members {
             {
                 left = left.saturating_sub(self.list.is_newer_meta(&entry.meta.head).into());
                 // What a joining node learns is not new to the cluster, so it broadcasts none of it.
-                self.merge(parts, now, entry, parts.core.phase.has_synced());
+                self.merge(parts, now, message.from, entry, parts.core.phase.has_synced());
             }
             message.changes += parts.core.revision - revision;
             if !message.members.is_empty() {
@@ -373,6 +382,17 @@ impl Members {
         }
     }
 
+    /// Tells a responder that it is down here, although it has refuted the suspicion since. The comparison has not found that to be news for it,
+    /// and datagrams may be blocked.
+    fn tell_if_down(&self, parts: &mut Parts<'_>, now: Now, sync: &Sync) {
+        let entry = self.member_entry(parts.core, now, sync.responder.peer.id);
+        if let Some(entry) =
+            entry.filter(|entry| entry.liveness == Liveness::Down && entry.incarnation < sync.incarnation)
+        {
+            self.push_back(parts, now, sync, Lacking { members: vec![entry], doubted: Vec::new() });
+        }
+    }
+
     /// This node has all members of the responder.
     fn finish(&mut self, parts: &mut Parts<'_>, now: Now, sync: &Sync) {
         self.sync.synced(parts.core, now, sync.changes);
@@ -382,6 +402,7 @@ impl Members {
         if let Some(swim) = self.list.swim(sync.responder.peer.id) {
             self.drive_foca(parts, now, |foca, out| foca.announce(swim.identity.into(), out));
         }
+        self.tell_if_down(parts, now, sync);
         let lists = &mut self.lists;
         if 2 * sync.count >= lists.awaited || !lists.is_busy() {
             (lists.awaited, parts.core.lacks_members) = (0, false);

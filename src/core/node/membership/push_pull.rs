@@ -370,7 +370,7 @@ impl Members {
         }
         self.forgotten.heard(peer.id);
         let (signature, protocol) = (requester.meta.signature, known_to(requester.meta.meta().ok().as_ref()));
-        self.merge(parts, now, requester, true);
+        self.merge(parts, now, peer.id, requester, true);
         if self.lists.is_partial() {
             // The requester would take this part for the whole list.
             return Ok(Reply::Leaving);
@@ -396,8 +396,15 @@ impl Members {
 
     // ---- entries -------------------------------------------------------------------------------------------------
 
-    /// Merges what another node knows about a member.
-    pub(in crate::node) fn merge(&mut self, parts: &mut Parts<'_>, now: Now, entry: MemberEntry, broadcast: bool) {
+    /// Merges what the node `from` knows about a member.
+    pub(in crate::node) fn merge(
+        &mut self,
+        parts: &mut Parts<'_>,
+        now: Now,
+        from: NodeId,
+        entry: MemberEntry,
+        broadcast: bool,
+    ) {
         let theirs = state_of(&(&entry).into());
         let MemberEntry { meta, evidence, maintenance_ms, .. } = entry;
         let Head { owner: id, version, .. } = meta.head;
@@ -409,6 +416,8 @@ impl Members {
             self.handle_meta(parts, now, &meta, false, Cause::Sync);
             if theirs.identity == parts.core.me && parts.core.signer.proves(&self.list, &theirs, &evidence) {
                 self.heard_of_self(parts, now, theirs);
+            } else if theirs.identity == parts.core.me && theirs.liveness == Liveness::Down {
+                self.listed_as_down(parts, now, from);
             }
             return;
         }

@@ -318,6 +318,17 @@ impl Members {
         }
     }
 
+    /// The list of `by` has this node as down, without proof. If datagrams are blocked, no other message tells it so.
+    ///
+    /// An answer to this node's own request does not show that any member can reach it, so the pauses of an unreached node apply.
+    pub(super) fn listed_as_down(&mut self, parts: &mut Parts<'_>, now: Now, by: NodeId) {
+        if let Some(by) = self.list.identity(by)
+            && !self.generations.is_resting(now)
+        {
+            self.told_down(parts, now, by);
+        }
+    }
+
     /// This node has another address. It announces the address with a new generation, as soon as it may take one.
     pub(in crate::node) fn change_address(&mut self, parts: &mut Parts<'_>, now: Now, addr: SocketAddr) {
         if is_usable(addr) {

@@ -27,7 +27,7 @@ fn node(n: u8, contacts: &[u8], members: Vec<MemberEntry>) -> Node {
     let mut node = Node::new(start_of(n, contacts), NOW);
     let has_joined = !members.is_empty();
     let (list, mut parts) = node.split();
-    members.into_iter().for_each(|entry| list.merge(&mut parts, NOW, entry, false));
+    members.into_iter().for_each(|entry| list.merge(&mut parts, NOW, id(2), entry, false));
     if has_joined {
         node.core.joined_with(worker(9));
     }

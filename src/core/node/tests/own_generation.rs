@@ -277,3 +277,63 @@ fn node_that_hears_of_its_own_metadata_keeps_its_generation() {
     harness.receive_push(NOW, vec![MemberEntry { meta: own, ..member_entry(1, Liveness::Alive) }]);
     assert_eq!(harness.node.identity(), identity(1));
 }
+
+/// This node as a member lists it that has found it to be down without a second report.
+fn down_without_proof(node: &Node) -> MemberEntry {
+    let meta = node.metas_of(&[id(1)]).remove(0);
+    MemberEntry { meta, evidence: Evidence::default(), ..member_entry(1, Liveness::Down) }
+}
+
+#[test]
+fn pushed_list_without_proof_is_believed_once_in_a_while_that_this_node_is_down() {
+    let mut harness = three_nodes();
+    let new_generations_after = |ms| {
+        for _ in 0..20 {
+            harness.receive_push(after(ms), vec![down_without_proof(&harness.node)]);
+        }
+        harness.node.stats().new_generations
+    };
+    assert_eq!([0, 7_999, 8_000].map(new_generations_after), [1, 1, 2]);
+}
+
+#[test]
+fn node_that_no_member_reaches_returns_ever_more_rarely_for_a_list_without_proof() {
+    let mut harness = Harness::new();
+    let returns_at = |minute: &u64| {
+        let (now, generation) = (after(minute * 60_000), harness.node.identity().generation);
+        harness.node.start_sync(addr(2), Some(id(2)));
+        let rpc = first_rpc(&drain(&mut harness.node)).unwrap();
+        let members = Some(vec![down_without_proof(&harness.node), member_entry(2, Liveness::Alive)]);
+        let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
+        harness.node.handle_reply(now, rpc, Ok((worker(2), &reply)));
+        for effect in drain(&mut harness.node) {
+            let Effect::Rpc { id, .. } = effect else { continue };
+            harness.node.handle_reply(now, id, Err(RpcError::Unreachable));
+        }
+        harness.node.identity().generation > generation
+    };
+    assert_eq!((0..20).filter(returns_at).collect::<Vec<_>>(), [0, 2, 6, 14]);
+}
+
+#[test]
+fn responder_that_is_down_here_is_told_so_once_whether_or_not_it_has_refuted_since() {
+    for incarnation in [0, 1] {
+        let mut harness = three_nodes();
+        harness.node.apply(NOW, update(identity(2), 0, Liveness::Down), false, Cause::ProbeTimeout);
+        harness.node.start_sync(addr(2), Some(id(2)));
+        let rpc = first_rpc(&drain(&mut harness.node)).unwrap();
+        let members = Some(vec![MemberEntry { incarnation, ..member_entry(2, Liveness::Alive) }]);
+        let reply = Reply::State { members, specs: [0; 16], endpoints: [0; 16] }.to_bytes();
+        harness.node.handle_reply(NOW, rpc, Ok((worker(2), &reply)));
+
+        let pushed = drain(&mut harness.node).into_iter().flat_map(|effect| match effect {
+            Effect::Rpc { request, .. } => match Request::from_bytes(&request) {
+                Ok(Request::PushMembers { members }) => members,
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        });
+        let told = pushed.filter(|entry| entry.id() == id(2) && entry.liveness == Liveness::Down);
+        assert_eq!(told.count(), 1, "{incarnation}");
+    }
+}
