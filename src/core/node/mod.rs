@@ -725,8 +725,9 @@ impl Node {
     /// Does what is due. Call it at [`Node::next_timeout`]; late calls are fine.
     pub fn handle_timeout(&mut self, now: Now) {
         self.core.note_interruption(now);
-        if self.detector.health_mut().woken(now, self.core.timers.overdue(now.mono)) {
-            self.process_was_stopped(now);
+        let late = self.core.timers.overdue(now.mono);
+        if self.detector.health_mut().woken(now, late) {
+            self.process_was_stopped(now, late);
         }
         while let Some(timer) = self.core.timers.pop_due(now.mono) {
             let (members, mut parts) = self.split();
@@ -831,10 +832,10 @@ impl Node {
     }
 
     /// This process was stopped for a while: its clocks and receive buffer do not show what happened meanwhile.
-    fn process_was_stopped(&mut self, now: Now) {
+    fn process_was_stopped(&mut self, now: Now, stopped: Duration) {
         let (members, mut parts) = self.split();
         members.restart_probes(&mut parts, now);
-        parts.endpoints.distrust_buffer(now);
+        parts.endpoints.distrust_buffer(now, stopped);
         parts.detector.report_health(parts.core, members.list(), now);
     }
 }

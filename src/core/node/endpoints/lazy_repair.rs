@@ -22,8 +22,12 @@ use crate::wire::rpc::Request;
 const ANNOUNCED_AT_ONCE: usize = 20;
 /// Time before an owner is asked for the version of its new start. Mostly its first sync has brought the version to an announcer by then.
 const OWNER_DELAY: Duration = Duration::from_millis(100);
-/// How long a process needs for its receive buffer after it was stopped.
+/// How long a process needs for its receive buffer after a short stop.
 const STALE: Duration = Duration::from_millis(50);
+/// The buffer fills during the stop. A process reads datagrams at least so many times as fast as they arrive.
+const CATCH_UP_SPEED: u32 = 50;
+/// How long it needs for a full buffer.
+const STALE_MAX: Duration = Duration::from_secs(1);
 
 /// Announcements that are due, and missing deltas.
 #[derive(Debug)]
@@ -69,15 +73,17 @@ impl LazyRepair {
         }
     }
 
-    /// This process was stopped: datagrams in its receive buffer are old.
-    pub(super) fn distrust_buffer(&mut self, now: Now) {
-        self.stale_until = now.mono + STALE;
+    /// This process was stopped for that time: datagrams in its receive buffer are old.
+    pub(super) fn distrust_buffer(&mut self, now: Now, stopped: Duration) {
+        let reading = (STALE + stopped / CATCH_UP_SPEED).min(STALE_MAX);
+        self.stale_until = self.stale_until.max(now.mono + reading);
     }
 
     /// May a datagram that arrives now be old? The caller handles waiting datagrams before overdue timers.
     pub(super) fn was_stopped(&mut self, core: &Context, now: Now) -> bool {
-        if core.timers.overdue(now.mono) > LATE {
-            self.distrust_buffer(now);
+        let stopped = core.timers.overdue(now.mono);
+        if stopped > LATE {
+            self.distrust_buffer(now, stopped);
         }
         now.mono < self.stale_until
     }

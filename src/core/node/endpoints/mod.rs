@@ -656,9 +656,9 @@ impl Endpoints {
         self.repair.wants.fetch_ended(core, now, peer);
     }
 
-    /// This process was stopped: datagrams in its receive buffer are old.
-    pub(super) fn distrust_buffer(&mut self, now: Now) {
-        self.repair.distrust_buffer(now);
+    /// This process was stopped for that time: datagrams in its receive buffer are old.
+    pub(super) fn distrust_buffer(&mut self, now: Now, stopped: Duration) {
+        self.repair.distrust_buffer(now, stopped);
     }
 
     // ---- anti-entropy --------------------------------------------------------------------------------------------
