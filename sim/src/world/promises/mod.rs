@@ -174,6 +174,7 @@ impl World {
         if self.promises.are_judged {
             self.note_turnover(host);
             self.note_addresses(host, self.host(host).contacts().to_vec());
+            self.note_first_view(host);
             self.judge_loaded_specs(host);
             self.judge_loaded_tables(host);
         }

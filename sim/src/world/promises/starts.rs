@@ -32,6 +32,13 @@ impl World {
         self.promises.starts.met_us.entry(key).or_insert(now_us);
     }
 
+    /// A node has started on `host`. The founder of a cluster is joined from its start, so no change of its view tells that.
+    pub(super) fn note_first_view(&mut self, host: HostId) {
+        if self.host(host).driver().is_some_and(|driver| driver.view().is_joined) {
+            self.promises.joined_us.insert((host, self.host(host).process()), self.now_us());
+        }
+    }
+
     /// The node on `host` is about to stop.
     pub(super) fn note_last_view(&mut self, host: HostId) {
         let now_us = self.now_us();
@@ -98,9 +105,7 @@ impl World {
         let started_us = self.host(host).started_us();
         let may_vouch = |other: HostId| {
             let until_us = self.promises.starts.joined_until_us.get(&other);
-            // The founder of a cluster is joined from its start, so its view has never changed.
-            let is_joined = self.host(other).driver().is_some_and(|driver| driver.view().is_joined);
-            other != host && (is_joined || until_us.is_some_and(|until_us| *until_us > met_us))
+            other != host && (self.is_joined(other) || until_us.is_some_and(|until_us| *until_us > met_us))
         };
         if self.hosts().any(may_vouch) {
             return;
