@@ -209,11 +209,15 @@ impl World {
 
     /// Whether `host` has this spec or a later one, or may have dropped it.
     pub(super) fn holds(&self, host: HostId, spec: &SpecEntry) -> bool {
+        self.has_seen(host, spec) || self.excuse(Excuse::VoidEntry, self.oracle.specs.may_be_dropped(spec))
+    }
+
+    /// Whether the node on `host` has this entry, or a change that has replaced it. This is a fact, without any excuse.
+    pub(super) fn has_seen(&self, host: HostId, spec: &SpecEntry) -> bool {
         let held = self.node(host).and_then(|node| node.spec(&spec.key()));
         held.as_ref().is_some_and(|held| held.timestamp >= spec.timestamp || spec.key().field == SpecField::Removed)
             || self.has_collected(host, spec)
             || held.is_none() && self.changed_at(host, &spec.key()) >= Some(spec.timestamp.at)
-            || self.excuse(Excuse::VoidEntry, self.oracle.specs.may_be_dropped(spec))
     }
 
     /// Whether the node on `host` does not need this deletion: it has no value that was deleted.

@@ -129,7 +129,7 @@ impl World {
     fn is_past_step(&self, host: HostId, step: &SpecEntry) -> bool {
         let mut stored = self.host(host).stored_specs().filter_map(|signed| signed.entry().ok());
         let is_later = |entry: SpecEntry| entry.key().field == SpecField::Ca && entry.timestamp > step.timestamp;
-        self.holds(host, step) || !self.is_running(host) && stored.any(is_later)
+        self.has_seen(host, step) || !self.is_running(host) && stored.any(is_later)
     }
 
     /// The same, or the disk may have dropped the entry.
