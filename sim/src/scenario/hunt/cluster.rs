@@ -78,6 +78,7 @@ impl Draft {
             indirect_checks: self.chance(10).then(|| self.one_of(&[2, 5])),
             retention_s: self.chance(if is_long { 40 } else { 10 }).then(|| self.within(10..40)),
             session_key_ttl_s: is_long.then_some(81),
+            restart_grace_s: None,
         };
     }
 

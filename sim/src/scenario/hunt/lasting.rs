@@ -240,7 +240,7 @@ impl Draft {
         // Programs register again, and a rotation goes on. Then their changes have to spread.
         let queue_us = plan.operator_actions.len() as u64 * 10 * MS;
         let length_us = (deadlines.settle_us + 4 * SECOND_US).max(deadlines.spread_us + 11 * SECOND_US);
-        self.reunite(calm_us) + queue_us + length_us
+        self.reunite(calm_us) + queue_us + length_us + deadlines.longer_start_us
     }
 
     /// If nodes may have lost each other's addresses, operators run `gossipctl join` on all of them. Returns when the nodes should have met.

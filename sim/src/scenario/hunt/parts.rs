@@ -35,6 +35,8 @@ pub struct Constants {
     pub retention_s: Option<u64>,
     /// How long a session key is used.
     pub session_key_ttl_s: Option<u64>,
+    /// `restart_grace`, a general key: how long nodes that start together wait for a member.
+    pub restart_grace_s: Option<u64>,
 }
 
 impl Constants {
@@ -48,6 +50,7 @@ impl Constants {
             left_retention: retention.unwrap_or(config.left_retention),
             down_retention: retention.unwrap_or(config.down_retention),
             session_key_ttl: self.session_key_ttl_s.map_or(config.session_key_ttl, Duration::from_secs),
+            restart_grace: self.restart_grace_s.map_or(config.restart_grace, Duration::from_secs),
             ..config
         }
     }

@@ -3,7 +3,7 @@
 //! | claim | is wrong if |
 //! |---|---|
 //! | `isolated` | a member has accepted its connections for the time to settle |
-//! | not `joined` | a member has accepted them for twice that time, as the first attempts may go to members that do not |
+//! | not `joined` | a member has accepted them for twice that time, as the first attempts may go to members that do not. A long `restart_grace` adds to it |
 //! | muted | no other machine has used its id lately, or that machine is muted, too |
 
 use std::collections::BTreeMap;
@@ -37,7 +37,8 @@ impl World {
             let is_joining = view.is_some_and(|view| !view.is_joined);
             view.into_iter().for_each(|view| self.note_claims(host, view));
             self.judge_loneliness(host, Topic::Isolated, is_isolated, look.deadlines.settle_us);
-            self.judge_loneliness(host, Topic::Joining, is_joining, 2 * look.deadlines.settle_us);
+            let joining_us = 2 * look.deadlines.settle_us + look.deadlines.longer_start_us;
+            self.judge_loneliness(host, Topic::Joining, is_joining, joining_us);
             self.judge_muted(look, host);
         }
     }

@@ -5,8 +5,10 @@ use gossipd::node::{Config, micros};
 use crate::scenario::plan::Network;
 
 const SECOND_US: u64 = 1_000_000;
-/// The longest time-out of an RPC, which is also how long a start waits for members.
+/// The longest time-out of an RPC, which is also how long a start waits for members at least.
 pub(super) const RPC_US: u64 = 10 * SECOND_US;
+/// A start waits for members for its `restart_grace`, but no longer than this.
+const PATIENCE_MAX_US: u64 = 60 * SECOND_US;
 /// A node may take a new generation once in 4.5 s, and the news takes a moment.
 const RETURN_US: u64 = 5 * SECOND_US;
 /// A member of which a probe has had no sign for this time is suspect, unless twice `alone_timeout` is longer.
@@ -34,6 +36,8 @@ pub(crate) struct Deadlines {
     pub(crate) down_us: u64,
     /// Until a node suspects a member of which it has no sign, whatever keeps it from a verdict. The member's turn has to come first.
     pub(crate) unheard_us: u64,
+    /// What a long `restart_grace` adds to the wait of a start for members.
+    pub(crate) longer_start_us: u64,
 }
 
 impl Deadlines {
@@ -49,6 +53,7 @@ impl Deadlines {
             suspect_us: SECOND_US + far_us,
             down_us: SECOND_US + micros(config.late_answer) + far_us,
             unheard_us: UNHEARD_US.max(2 * micros(config.alone_timeout)) + TURN_US + far_us,
+            longer_start_us: micros(config.restart_grace).min(PATIENCE_MAX_US).saturating_sub(RPC_US),
         }
     }
 }

@@ -75,7 +75,9 @@ impl World {
             }
             _ => since_us,
         });
-        let due_us = repaired_us.and_then(|repaired_us| look.due_us(observer, other, repaired_us));
+        let is_starting = topic == Topic::View && !self.is_joined(observer);
+        let longer_us = if is_starting { look.deadlines.longer_start_us } else { 0 };
+        let due_us = repaired_us.and_then(|repaired_us| Some(look.due_us(observer, other, repaired_us)? + longer_us));
         self.promise(Rule::Calm, due_us.is_none_or(|due_us| self.now_us() < due_us) || is_excused(self), what);
     }
 

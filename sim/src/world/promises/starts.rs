@@ -94,7 +94,7 @@ impl World {
         first_us.is_some_and(|first_us| first_us + micros(self.retention()) <= self.now_us() + self.age_error_us())
     }
 
-    /// A member that was up before the start gets 10 s from the time at which this node has found any member, unless a joined member vouches.
+    /// A member that was up before the start gets 10 s, or a longer `restart_grace`, from the time at which this node has found any member, unless a joined member vouches.
     fn judge_patience(&mut self, host: HostId, member: usize, generation: u64) {
         // A peer may have seen it fail.
         let has_failed = self.promises.given_up_us.range((member, generation)..=(member, u64::MAX)).next().is_some();
@@ -113,7 +113,8 @@ impl World {
 
         self.reach_if(Rare::LateNetwork, met_us > started_us + RPC_US);
         let subject = self.oracle.members.host(member).unwrap_or(host);
-        self.promise(Rule::Early, self.now_us() + super::LOOK_US >= met_us + RPC_US, |_| {
+        let patience_us = RPC_US + self.deadlines().longer_start_us;
+        self.promise(Rule::Early, self.now_us() + super::LOOK_US >= met_us + patience_us, |_| {
             format!(
                 "{host} is joined without news of {subject}, although it has had members only since {}",
                 span(met_us)
