@@ -24,7 +24,7 @@ excuses! {
     Cloned "cloned": "Two machines run with one node id, so what either of them shows or is shown as may be wrong.",
     Removed "removed": "A node that an operator has removed, or that is saying goodbye, still runs, and members need not treat it as one of them.",
     OtherCa "other_ca": "A node trusts other CAs than its peer, so they refuse each other until it joins again.",
-    FaultyPair "faulty_pair": "A running node is not listed as ready while a fault is on it, on the observer or between them.",
+    FaultyPair "faulty_pair": "A running node is not listed as ready while a fault is on it, on the observer or between them. It does not stay down while both can connect.",
     NoAddress "no_address": "Two running nodes do not find each other, as neither has the other's present address.",
 
     // Failures

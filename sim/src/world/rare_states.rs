@@ -40,6 +40,7 @@ states! {
     LastAuditWithLoss "last_audit_with_loss": "lists and disks are compared at the end of such a run",
     Refutation "refutation": "a node refutes a suspicion",
     Return "return": "a running node was listed as down, and takes a new generation",
+    DownBesideMildFault "down_beside_mild_fault": "a node that is listed as down has to return while a mild fault lasts, such as blocked UDP",
     HeldDown "held_down": "a node is listed as down, and may not return yet",
     UnstoredGeneration "unstored_generation": "a node uses a generation that its disk lacks",
     Isolated "isolated": "a node reports that it is isolated",

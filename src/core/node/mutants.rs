@@ -132,6 +132,8 @@ mutants! {
     NeverCutOff = "never-cut-off",
     /// The node does not check its paths to near members.
     NoNearChecks = "no-near-checks",
+    /// Without proof, only a datagram tells a node that it is listed as down.
+    ReturnNeedsUdp = "return-needs-udp",
 }
 
 impl Mutant {

@@ -189,6 +189,22 @@ impl Draft {
         }
     }
 
+    /// A firewall blocks the datagrams of a node, whose cable is then out until it is down. The firewall stays beyond the time for its return.
+    /// Returns when it goes.
+    pub(super) fn cut_without_datagrams(&mut self, at_us: u64, deadlines: Deadlines) -> u64 {
+        let all: Vec<_> = (0..self.nodes).collect();
+        let host = [self.any_host()];
+        let out_us = at_us + self.within(0..5 * SECOND_US);
+        let back_us = out_us + deadlines.down_us + micros(self.plan.config().alone_timeout) + 2 * SECOND_US;
+        let end_us = back_us + deadlines.settle_us + 10 * SECOND_US;
+
+        let blocked = if self.chance(50) { all.as_slice() } else { host.as_slice() };
+        self.cut(blocked, &all, Effect::Cut, true, at_us..end_us);
+        let effect = self.any_cut();
+        self.cut(&host, &all, effect, false, out_us..back_us);
+        end_us
+    }
+
     /// All machines start at about `at_us`, as after a power cut, and their switch starts much later. Returns when the last port is up.
     pub(super) fn late_network(&mut self, at_us: u64) -> u64 {
         let all: Vec<_> = (0..self.nodes).collect();

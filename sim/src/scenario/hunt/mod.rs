@@ -135,6 +135,9 @@ impl Draft {
         if self.plan.services.is_some() && self.chance(40) {
             at_us = self.lose_links(at_us, deadlines);
         }
+        if self.chance(if self.nodes == 2 { 50 } else { 8 }) {
+            at_us = self.cut_without_datagrams(at_us, deadlines);
+        }
         self.hunt.constants.restart_grace_s = self.chance(20).then(|| self.one_of(&[0, 15, 30, 3_600]));
         self.last_calm(at_us, Deadlines::new(&self.plan.config(), &self.plan.network))
     }

@@ -50,8 +50,13 @@ impl World {
         }
     }
 
-    /// Since when two members have found each other, and no fault has touched their connections. A cluster can run without datagrams.
-    fn has_connections_since(&self, host: HostId, other: HostId) -> Option<u64> {
+    /// Since when two members have found each other, and no fault between them `is_in_the_way` of their connections.
+    pub(super) fn has_connections_since(
+        &self,
+        host: HostId,
+        other: HostId,
+        is_in_the_way: impl Fn(&Disturbance) -> bool,
+    ) -> Option<u64> {
         let is_working = |host: HostId| {
             self.is_running(host)
                 && self.goodbye_of(host).is_none()
@@ -61,18 +66,18 @@ impl World {
         if host == other || !is_working(host) || !is_working(other) || !self.trust_each_other(host, other) {
             return None;
         }
-        let is_in_the_way = |fault: &&Disturbance| {
-            fault.is_between(host, other)
-                && !matches!(fault.fault.what, What::Net { path: Path { udp_only: true, .. }, .. })
-        };
-        let over_us = Self::over_since(self.disturbances(Harm::Silence).filter(is_in_the_way))?;
+        let between = self.disturbances(Harm::Silence).filter(|fault| fault.is_between(host, other));
+        let over_us = Self::over_since(between.filter(|fault| is_in_the_way(fault)))?;
         Some(over_us.max(self.acquainted_since(host, other)?).max(self.turnover_us(host)).max(self.turnover_us(other)))
     }
 
     /// The node on `host` may say that it lacks an answer of other members. With a member in reach, it may do so for `limit_us`.
     fn judge_loneliness(&mut self, host: HostId, topic: Topic, is_claimed: bool, limit_us: u64) {
         let peers = self.running().filter(|_| is_claimed);
-        let peer = peers.filter_map(|other| Some((self.has_connections_since(host, other)?, other))).min();
+        // A cluster can run without datagrams.
+        let touches_tcp =
+            |fault: &Disturbance| !matches!(fault.fault.what, What::Net { path: Path { udp_only: true, .. }, .. });
+        let peer = peers.filter_map(|other| Some((self.has_connections_since(host, other, touches_tcp)?, other))).min();
         let since_us = self.wrong_since((host, host, topic), peer.is_none());
         if !is_claimed {
             return;

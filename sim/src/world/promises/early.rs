@@ -235,6 +235,7 @@ impl World {
         if !self.promises.are_judged {
             return;
         }
+        self.promises.renewals.insert(host, self.now_us());
         let member = self.host(host).member();
         let has_liar = self.disturbances(Harm::Silence).any(|fault| matches!(fault.fault.what, What::Lies { .. }));
         let has_reason = self.promises.given_up_us.contains_key(&(member, generation))

@@ -12,6 +12,7 @@
 //! | `members`, `data`, `own_services` | how late: what calm nodes have to show |
 //! | `failures` | how late a failure shows, also beside other faults |
 //! | `reach` | how late answers avoid the endpoints that a node cannot reach |
+//! | `returns` | how late a member that is down returns, also beside mild faults |
 //! | `views`, `starts` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
 //! | `claims` | whether a node may say that it is isolated, not joined or muted |
 //! | `attaches`, `addresses` | what a network agent relies on: whole tables, and who owns an address |
@@ -31,6 +32,7 @@ mod failures;
 mod members;
 mod own_services;
 pub(crate) mod reach;
+mod returns;
 mod starts;
 mod told_calls;
 mod told_specs;
@@ -75,6 +77,7 @@ enum Topic {
     Joining,
     Muted,
     Reach,
+    Return,
 }
 
 /// The state of all rules.
@@ -110,6 +113,7 @@ pub(super) struct Promises {
     /// When each observer has last seen a member return that was down.
     returned_us: BTreeMap<(HostId, usize), u64>,
     unheard_us: failures::Unheard,
+    renewals: returns::Renewals,
     claims: claims::Claims,
     starts: starts::Starts,
     attaches: attaches::Attaches,
@@ -139,6 +143,7 @@ impl World {
         self.judge_members(&look);
         self.judge_failures(&look);
         self.judge_reach(&look);
+        self.judge_returns(&look);
         self.judge_views(&look);
         self.judge_data(&look);
         self.judge_own_services();

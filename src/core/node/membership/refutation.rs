@@ -324,6 +324,7 @@ impl Members {
     pub(super) fn listed_as_down(&mut self, parts: &mut Parts<'_>, now: Now, by: NodeId) {
         if let Some(by) = self.list.identity(by)
             && !self.generations.is_resting(now)
+            && !parts.core.config.has(Mutant::ReturnNeedsUdp)
         {
             self.told_down(parts, now, by);
         }
