@@ -72,7 +72,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync | Mutant::HearingEndsIsolation => ("S46@5", "Answers"),
         Mutant::TrustEmptyNetwork | Mutant::IgnoreClaims => ("hunt", "Told"),
         Mutant::NeverCutOff | Mutant::NoNearChecks => ("hunt", "Answers"),
-        Mutant::ReturnNeedsUdp => ("hunt", "Late"),
+        Mutant::ReturnNeedsUdp => ("S9c@patient", "new_generations"),
         Mutant::AcceptRemoved => ("S37@cut-off-patient", "Removed"),
     };
     Detector { scenario, by }

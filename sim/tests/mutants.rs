@@ -2,6 +2,7 @@
 #![cfg(feature = "mutants")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+use gossip_sim::Plan;
 use gossip_sim::mutants::{detector, search};
 use gossip_sim::run::run_mutant;
 use gossip_sim::scenario::catalogue;
@@ -37,4 +38,12 @@ fn each_rule_of_the_hunt_detects_a_mutant() {
     let survivors: Vec<_> =
         pairs.par_iter().filter(|(mutant, rule)| !(1..200).any(|seed| detects(*mutant, rule, seed))).collect();
     assert!(survivors.is_empty(), "{survivors:?}");
+}
+
+#[test]
+fn hunt_detects_a_member_that_stays_down_while_only_datagrams_are_blocked() {
+    let plan = Plan::from_toml(include_str!("found/two-nodes-without-udp-stay-down.toml")).unwrap();
+    let outcome = run_mutant(&plan, Mutant::ReturnNeedsUdp);
+    let late = outcome.checks.iter().find(|check| check.name == "Late").unwrap();
+    assert!(late.examples.iter().any(|text| text.contains("although they can connect")), "{:?}", late.examples);
 }

@@ -27,6 +27,7 @@ const FILES: &[&str] = files![
     "S08-majorities-ring",
     "S09-partial-pair",
     "S09b-udp-blocked",
+    "S09c-pair-without-udp",
     "S10-one-way-deaf",
     "S11-one-way-mute",
     "S12-deaf-forever",
