@@ -172,8 +172,16 @@ add_repository() {
   put "$work/gossipd.list" "$sources" 644
 }
 
-# ACTION, for the running units of gossipctl.
-client_units() { systemctl "$1" 'gossipd-notify@*' 'gossipd-render@*' 'gossipd-answer@*' gossipd-consul.service; }
+# ACTION, for the running units of gossipctl, except the one that runs this script: systemd would kill the script with it.
+client_units() {
+  systemctl list-units --plain --no-legend 'gossipd-notify@*' 'gossipd-render@*' 'gossipd-answer@*' gossipd-consul.service | while read -r unit _; do
+    if grep -qF "/$unit" /proc/self/cgroup; then
+      warn "this script runs within $unit; afterwards, run: systemctl $1 '$unit'"
+    else
+      echo "$unit"
+    fi
+  done | xargs -r -d '\n' systemctl "$1"
+}
 
 # The tarball has the files of each package. Files in /etc belong to the operator.
 copy_files() {
@@ -186,7 +194,8 @@ copy_files() {
   done
   # The tarball of 0.7.0 had this drop-in. It would replace an operator's value.
   [ "$1" != gossipd ] || rm -f /usr/lib/systemd/system/system.slice.d/10-gossipd.conf
-  [ "$1" != gossipd ] || mkdir -p /etc/gossipd/notify /etc/gossipd/render /etc/gossipd/answer
+  # An operator may already have a script with such a name.
+  [ "$1" != gossipd ] || mkdir -p /etc/gossipd/notify /etc/gossipd/render /etc/gossipd/answer || true
   systemd-sysusers "$1.conf"
   [ "$1" != gossipd ] || systemd-tmpfiles --create gossipd.conf
   systemctl daemon-reload

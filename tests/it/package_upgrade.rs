@@ -209,6 +209,56 @@ fn removal_stops_the_units_of_gossipctl_and_a_new_installation_starts_them() {
 }
 
 #[test]
+#[ignore = "needs root and tools"]
+fn upgrade_and_removal_finish_within_a_unit_of_gossipctl() {
+    if !can_run() {
+        return;
+    }
+    let machine = boot();
+    install(&machine, &PRESENT);
+    machine.sh(SET_UP).ok();
+    // A restart of the daemon ends the process group of an answer, so the program detaches dpkg.
+    let program = r#"#!/bin/sh
+setsid -f sh -c "dpkg $(cat); echo dpkg has exited with \$?" >/var/dpkg.out 2>&1 </dev/null
+"#;
+    std::fs::write(machine.0.path("/var/program"), program).unwrap();
+    machine.sh("install -m 700 /var/program /etc/gossipd/answer/dpkg && systemctl start gossipd-answer@dpkg").ok();
+
+    let run_and_follow_advice = |arguments: &str| {
+        machine.sh(": >/var/dpkg.out").ok();
+        wait_for("the offer", || {
+            let asked = machine.sh(&format!("echo {arguments} | gossipctl ask dpkg --input -"));
+            if asked.code == 0 { Ok(()) } else { Err(format!("{asked:?}")) }
+        });
+        let printed = wait_for("the end of dpkg", || {
+            let printed = machine.sh("cat /var/dpkg.out").ok();
+            if printed.contains("dpkg has exited") { Ok(printed) } else { Err(printed) }
+        });
+        assert!(printed.contains("dpkg has exited with 0"), "{printed}");
+        machine.sh(printed.lines().find_map(|line| line.split_once("afterwards, run: ")).unwrap().1).ok();
+    };
+
+    run_and_follow_advice("--install /var/gossipd.deb");
+    wait_for_units_with_the_installed_program(&machine);
+    assert_eq!(program_of(&machine, "gossipd-answer@dpkg"), "/usr/bin/gossipctl");
+
+    run_and_follow_advice("--remove gossipd-services gossipd");
+    assert_eq!(machine.sh("pgrep -a gossipctl").stdout, "");
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn installation_keeps_a_script_that_has_the_name_of_a_folder_for_the_units() {
+    if !can_run() {
+        return;
+    }
+    let machine = boot();
+    machine.sh("mkdir -p /etc/gossipd && echo script >/etc/gossipd/notify").ok();
+    install(&machine, &PRESENT);
+    machine.sh("cd /etc/gossipd && grep -q script notify && test -d render && test -d answer").ok();
+}
+
+#[test]
 fn each_unit_that_runs_gossipctl_is_restarted_and_stopped_by_the_package_and_the_install_script() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
     let read = |path: &Path| std::fs::read_to_string(deploy.join(path)).unwrap();
