@@ -52,6 +52,30 @@ fn scale_down_after_an_update_returns_when_the_surplus_tasks_have_stopped() {
 }
 
 #[test]
+fn scale_down_of_a_service_without_data_also_returns_when_the_surplus_tasks_have_stopped() {
+    tell([2, 1], async |world, first| {
+        let without_data = |mut spec: Value| {
+            spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+                json!([{ "Type": "bind", "Source": "/srv/settings", "Target": "/settings", "ReadOnly": true }]);
+            spec
+        };
+        create_and_update(&first, [database(1, 2), database(2, 2)].map(without_data)).await;
+        let id = first.api.writes.service(VOLUME).unwrap().id.clone();
+        for replicas in [1, 0] {
+            assert_eq!(update_state(&first, VOLUME).await, "completed");
+            first.scale(VOLUME, replicas).await.unwrap();
+            wait(1).await;
+
+            // The surplus task has freed its slot, and its container still runs.
+            let tables = first.api.tables.snapshot();
+            let live = tables.tasks().of_service(&id).filter(|task| task.record.state.is_live()).count();
+            assert_eq!((live, world.places(VOLUME).len()), (replicas as usize, replicas as usize + 1));
+            assert_eq!(running_at_return(world, &first, VOLUME).await, replicas as usize);
+        }
+    });
+}
+
+#[test]
 fn unchanged_deploy_returns_at_once_even_while_a_surplus_task_stops() {
     tell([1, 1], async |world, first| {
         create_and_update(&first, [database(1, 2), database(2, 2)]).await;

@@ -34,8 +34,7 @@ impl Listing {
         }
 
         let status = progress.status(document)?;
-        let is_surplus =
-            |task: &&ListedTask| task.record.slot > replicas && task.record.state.has_begun() && self.counts(task);
+        let is_surplus = |task: &&ListedTask| task.record.slot > replicas && may_run(task) && self.counts(task);
         if status.completed_ms.is_none() || !progress.all.iter().any(is_surplus) {
             Some(status)
         } else if starts_update() {
@@ -58,4 +57,9 @@ impl Listing {
         }
         slots.len()
     }
+}
+
+/// Whether the container of a task may still run. A task without data frees its slot when it begins to stop, so its state does not tell.
+fn may_run(ListedTask { record, .. }: &ListedTask) -> bool {
+    record.state.has_begun() || record.is_stopping && record.leaving.is_some()
 }
