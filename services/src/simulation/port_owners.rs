@@ -200,6 +200,24 @@ fn stored_pair_takes_updates_and_its_host_port_wins_until_the_service_leaves_the
 }
 
 #[test]
+fn rollback_brings_a_pair_back_only_while_old_tasks_still_publish_the_port() {
+    for (own, other) in [("ingress", "host"), ("host", "ingress")] {
+        tell([2, 2], async |world, first| {
+            pause_removal(world, &first, own).await;
+            first.deploy(&service(PROXY, "life:1", Some(other))).await.unwrap();
+            wait(5).await;
+            first.roll_back(APP).await.unwrap();
+            wait(5).await;
+
+            first.deploy(&service(APP, "life:2", None)).await.unwrap();
+            wait(10).await;
+            let refusal = first.roll_back(APP).await.unwrap_err();
+            assert!(refusal.contains("port '8302' is already in use by service 'canary2'"), "{refusal}");
+        });
+    }
+}
+
+#[test]
 fn new_conflict_of_a_host_port_and_a_port_of_the_mesh_is_refused_in_either_order() {
     for (earlier, later, words) in [
         ("host", "ingress", "as a host-published port; remove the port from that service first"),

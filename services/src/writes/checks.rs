@@ -86,6 +86,9 @@ pub(super) fn rollback(tables: &Tables, document: &Document) -> Result<Checked, 
     })?;
     let spec = ServiceSpec::parse(&content);
     check_references(tables, &spec, &document.spec)?;
+    // The way back from a failed update opens no port that its old tasks still publish.
+    let is_open = |port, mode| tables.publishers(port, mode).any(|task| task.service_id == document.id);
+    check_port_conflicts(tables, &spec, &document.spec, is_open)?;
     keeps_identity(Checked { content, spec, warnings: Vec::new() }, document)
 }
 
@@ -137,6 +140,7 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
         spec.problem.clone().filter(|_| replaced.is_none() || spec.problem != ServiceSpec::parse(&present).problem);
     problem.map_or_else(|| check_service(&content, &present), Err).map_err(|message| Cause::Invalid.refuse(message))?;
     check_references(tables, &spec, before)?;
+    check_port_conflicts(tables, &spec, before, |_, _| false)?;
     check_published(&spec, before)?;
     check_port_count(&spec, before)?;
     check_targets(&spec, before)?;
@@ -232,16 +236,23 @@ fn check_references(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -
             Cause::Invalid.refuse("--network host cannot be combined with other networks: leave one of them out")
         );
     }
-    check_port_conflicts(tables, spec, before)
+    Ok(())
 }
 
 /// Refuses a port that the present spec of another service has, unless both have the mode `host`: their tasks can run on different nodes.
 /// `before`: the spec that this one replaces. It may keep its ports, as gossipd 0.9.0 has accepted a host port beside a port of the mesh.
-fn check_port_conflicts(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
+/// `may_return`: whether the spec may get a port back that another service has in the other mode.
+fn check_port_conflicts(
+    tables: &Tables,
+    spec: &ServiceSpec,
+    before: &ServiceSpec,
+    may_return: impl Fn(PublishedPort, PublishMode) -> bool,
+) -> Result<(), Refused> {
     use PublishMode::{Host, Ingress};
 
     for (own_mode, other_mode) in [(Ingress, Ingress), (Ingress, Host), (Host, Ingress)] {
-        let new: BTreeSet<_> = spec.published(own_mode).filter(|port| !before.publishes(*port, own_mode)).collect();
+        let is_kept = |port| before.publishes(port, own_mode) || own_mode != other_mode && may_return(port, own_mode);
+        let new: BTreeSet<_> = spec.published(own_mode).filter(|port| !is_kept(*port)).collect();
         for other in tables.services.all().filter(|other| other.name != spec.name) {
             let Some(port) = other.spec.published(other_mode).find(|port| new.contains(port)) else { continue };
             let kind = if other_mode == Host { "a host-published port" } else { "an ingress port" };
