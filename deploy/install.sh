@@ -662,6 +662,7 @@ remove_files() {
 
 uninstall_all() {
   [ -e "$added" ] || { say "this script has added nothing to this machine"; return; }
+  had_agent=$(! is_added "package gossipd-services" || echo yes)
   ! is_added context || step "remove the Docker context gossipd" remove_context
   ! is_added firewall || [ ! -e "$ufw_setup" ] || step "revert the changes of the firewall" sh "$ufw_setup" --undo
   for package in gossipd-services gossipd ufw; do
@@ -670,7 +671,11 @@ uninstall_all() {
     ! is_added "package $package" || step "remove $package" remove_package "$package"
   done
   step "remove the other files that this script has added" remove_files
+  if [ -n "$had_agent" ]; then
+    say "the containers of tasks keep running, without published ports or overlay networks; 'docker ps' lists them, and 'docker rm --force' removes them"
+  fi
   say "the node's state stays in /var/lib/gossipd, and its configuration in /etc/gossipd"
+  say "if the node was in a cluster, the other nodes keep running and list it as down; remove it there with 'gossipctl node rm'"
 }
 
 main() {

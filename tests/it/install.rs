@@ -207,7 +207,9 @@ fn one_line_creates_a_cluster_and_uninstall_removes_what_it_has_added() {
     assert_eq!(machine.written(), installed);
 
     let id = sandbox.sh("gossipctl members -q").ok();
-    assert_eq!(machine.install("--uninstall").code, 0);
+    let uninstalled = machine.install("--uninstall");
+    assert_eq!(uninstalled.code, 0);
+    assert!(uninstalled.stdout.contains("the containers of tasks keep running"), "{uninstalled:#?}");
     let left =
         "ls /usr/bin/gossip* /etc/apt/*/gossipd* /etc/default/gossipd* 2>/dev/null; ufw status; docker context ls -q";
     assert_eq!(sandbox.sh(&format!("set +e; {left}")).ok(), "Status: inactive\ndefault\n");
