@@ -10,8 +10,9 @@ use crate::host::logging::LogFormat;
 use crate::model::net::{DATA_PATH_PORT, Pool};
 
 const CREATE: &str = "\
-To create a service, use Docker's client:
-  docker -H unix:///run/gossipd-docker.sock service create --name web --replicas 3 nginx";
+To create a service or read its logs, use Docker's client:
+  docker -H unix:///run/gossipd-docker.sock service create --name web --replicas 3 nginx
+  docker -H unix:///run/gossipd-docker.sock service logs web";
 
 /// Run services on the nodes of a gossipd cluster
 #[derive(Parser)]
@@ -50,7 +51,7 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE=REPLICAS")]
         services: Vec<String>,
     },
-    /// Remove services. Their tasks end
+    /// Remove services, and stop their tasks
     Rm {
         /// Services, by name or id
         #[arg(required = true, value_name = "SERVICE")]
@@ -59,6 +60,20 @@ pub(crate) enum Command {
     /// See which machines have named volumes, move them, choose a copy, or give a volume up
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Points to 'docker service logs'
+    #[command(hide = true, disable_help_flag = true)]
+    Logs {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+}
+
+/// The error of `logs`: the command of Docker's client that takes the same arguments.
+pub(crate) fn logs_advice(arguments: &[String]) -> String {
+    let arguments = if arguments.is_empty() { "SERVICE".to_owned() } else { arguments.join(" ") };
+    format!(
+        "gossipctl does not show logs; on a manager, run 'docker -H unix:///run/gossipd-docker.sock service logs {arguments}'"
+    )
 }
 
 #[derive(Subcommand)]
@@ -104,7 +119,7 @@ pub(crate) struct UseArgs {
     /// The slot, such as db.1. Needed if several slots have a volume of that name
     #[arg(long, value_name = "SERVICE.N")]
     pub(crate) slot: Option<String>,
-    /// End the task of the slot if it runs on another copy
+    /// Stop the slot's task if it runs on another copy
     #[arg(long)]
     pub(crate) stop: bool,
     /// Volumes, by name
@@ -154,7 +169,7 @@ pub(crate) struct AgentArgs {
     /// Serve Prometheus metrics on this address, such as 10.130.0.1:9947. There is no authentication
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics_listen: Option<SocketAddr>,
-    /// Remove everything that the agent has set up on this machine, and end
+    /// Remove everything that the agent has set up on this machine, and exit
     #[arg(long)]
     pub(crate) cleanup: bool,
 }

@@ -30,7 +30,7 @@ Exit codes:
 
 Signals:
   SIGTERM, SIGINT  stop, or leave the cluster first (see --on-terminate)
-  SIGPWR           tell all nodes that this machine shuts down: they stop using its endpoints
+  SIGPWR           announce that this machine is shutting down: all nodes stop using its endpoints
   SIGHUP           reload the log filter and the services directory";
 
 /// Daemon for cluster membership and service discovery
@@ -52,7 +52,7 @@ enum Command {
     /// Check the configuration and the services directory
     ///
     /// Takes the options and variables of `gossipd run`, and starts nothing. What would stop a start on this machine is a
-    /// warning, such as an unknown group or a port that another program uses. Ends with 78 after an error, and with 0 if there are
+    /// warning, such as an unknown group or a port that another program uses. Exits with status 78 on an error, and with 0 if there are
     /// only warnings.
     Validate(Box<ValidateArgs>),
     /// Run a test cluster on loopback addresses
@@ -67,7 +67,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct ValidateArgs {
-    /// End with 78 after a warning, too
+    /// Exit with status 78 on a warning, too
     #[arg(long)]
     strict: bool,
     #[command(flatten)]

@@ -49,6 +49,7 @@ pub async fn run() -> ExitCode {
             Command::Inspect { pretty: false, service } => inspect(&connect().await?, &service).await?,
             Command::Scale { services } => scale(&connect_to_write(&socket).await?, &services).await?,
             Command::Rm { services } => remove(&connect_to_write(&socket).await?, &services).await?,
+            Command::Logs { arguments } => anyhow::bail!(crate::args::logs_advice(&arguments)),
             Command::Volume(VolumeCommand::Ls) => print_table(&volumes::table(&connect().await?.tables.snapshot())),
             Command::Volume(VolumeCommand::Forget { node, volumes }) => {
                 let writes = connect().await?;

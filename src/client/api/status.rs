@@ -212,7 +212,7 @@ finding_codes! {
     CaUnknown = "ca-unknown" by "status",
     /// Members are down.
     MembersDown = "members-down" by "status",
-    /// A CA rotation is in progress. Until its end, the old CA is valid.
+    /// A CA rotation is in progress. The old CA is valid until it completes.
     CaChanging = "ca-changing" by "status",
     /// A file in the services directory has a mistake.
     ServicesInvalid = "services-invalid" by "status",
@@ -286,7 +286,7 @@ finding_codes! {
     DataAtRisk = "data-at-risk" by "status",
     /// A service may lack its protection on a node with an earlier services agent.
     ServiceOpen = "service-open" by "status",
-    /// Writes of services have met, or the services agent of a node does not answer.
+    /// Writes to services conflict, or the services agent of a node does not answer.
     ServiceTrouble = "service-trouble" by "status",
     /// Tasks do not start on this node.
     TasksFailing = "tasks-failing" by "status",

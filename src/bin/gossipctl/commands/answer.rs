@@ -47,7 +47,7 @@ pub(crate) struct AnswerArgs {
     /// Folder for the socket of this program. The daemon has to reach it [default: the folder of the daemon's socket]
     #[arg(long, value_name = "DIR")]
     socket_dir: Option<PathBuf>,
-    /// Name under which managers ask
+    /// Name that managers pass to 'gossipctl ask'
     #[arg(value_parser = question::name)]
     name: String,
     /// The command, with its arguments. It runs as this user, and gets the input of a question on stdin

@@ -49,7 +49,7 @@ pub(crate) struct ConsulArgs {
     /// Address for clients. There is no authentication
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8500")]
     listen: SocketAddr,
-    /// Host name under which clients ask, beside localhost and IP addresses; can be repeated
+    /// Host name that clients may use, in addition to localhost and IP addresses; can be repeated
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     /// Network whose services are listed
