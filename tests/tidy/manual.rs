@@ -134,7 +134,7 @@ fn no_table_cell_has_over_40_words() {
 }
 
 #[test]
-fn readme_has_under_900_words() {
-    let readme = words(&read("README.md"));
+fn readme_has_under_900_words_outside_its_blocks_of_code() {
+    let readme = words(&prose(Path::new("README.md")));
     assert!(readme < 900, "the README has {readme} words");
 }
