@@ -372,7 +372,7 @@ fn units_that_restart_have_no_start_limit() {
         let files = fs::read_dir(format!("{}/{folder}", env!("CARGO_MANIFEST_DIR"))).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         for name in names.filter(|name| name.ends_with(".service")) {
-            let unit = read(&format!("{folder}/{name}"));
+            let unit = read(format!("{folder}/{name}"));
             assert!(!unit.contains("\nRestart=") || unit.contains("\nStartLimitIntervalSec=0\n"), "{name}");
         }
     }

@@ -263,11 +263,6 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
     let (trust, now) = (&membership.trust, SystemTime::now());
     let (stored, advertise) = (trust.stored(), membership.addresses().advertise);
     let others = || members.iter().filter(|member| member.swim.identity.id != me);
-    let managers = |is_up: bool| {
-        let others = others().filter(|member| member.status != Status::Left);
-        let fits = |status| (status != ManagerStatus::Unreachable) == is_up;
-        others.filter(|member| manager_status(member).is_some_and(fits)).map(name).collect()
-    };
     let others_listed: Vec<_> = others().collect();
     let (seeds, is_lone_founder) = (daemon.seed_state(), daemon.is_lone_founder());
     let refusals =
@@ -321,10 +316,17 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         autolock: Autolock::of(trust, &facts.registers, &members, token_file),
         autoscaling: Autoscaling { seeds, lost_token, is_lone_founder, ..facts.autoscaling },
         spec_store_percent: facts.spec_store_percent,
-        managers_up: managers(true),
-        managers_down: managers(false),
+        managers_up: managers(&others_listed, true),
+        managers_down: managers(&others_listed, false),
         ca_change: ca_change.map(|change| CaRotation::of(&change, &members)),
     })
+}
+
+/// The names of the managers that are reachable, or of those that are not.
+fn managers(members: &[&Member], is_up: bool) -> Vec<String> {
+    let present = members.iter().copied().filter(|member| member.status != Status::Left);
+    let fits = |status| (status != ManagerStatus::Unreachable) == is_up;
+    present.filter(|member| manager_status(member).is_some_and(fits)).map(name).collect()
 }
 
 fn availability_of(members: &[Member], id: NodeId) -> Availability {
