@@ -113,6 +113,11 @@ install_neighbours() {
   PATH=$work/python/bin:$PATH
 }
 
+install_cron_and_sshd() {
+  step "tools: cron and sshd"
+  from_debian cron openssh-server
+}
+
 install_cargo_deb() {
   step "tools: cargo-deb"
   from_crates cargo-deb@3.8.0 --no-default-features

@@ -48,15 +48,18 @@ fn commands(block: &str) -> Vec<Command> {
     all
 }
 
+fn file(text: &str) -> Step {
+    let path = text.lines().next().unwrap().strip_prefix("# ").unwrap();
+    Step::File(format!("cat >{path} <<'end'\n{text}end"))
+}
+
 pub(super) fn steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     for part in page.split("```") {
         match part.split_once('\n') {
             Some(("console", block)) => steps.extend(commands(block).into_iter().map(Step::Command)),
-            Some(("yaml" | "toml", text)) => {
-                let path = text.lines().next().unwrap().strip_prefix("# ").unwrap();
-                steps.push(Step::File(format!("cat >{path} <<'end'\n{text}end")));
-            }
+            Some(("yaml" | "toml", text)) => steps.push(file(text)),
+            Some(("dockerfile" | "crontab" | "sh", text)) if text.starts_with("# ") => steps.push(file(text)),
             _ => steps.extend(part.split("<!-- event: swarm").skip(1).map(event)),
         }
     }

@@ -9,10 +9,12 @@
 //! |---|---|
 //! | `booted` | the machines |
 //! | `events` | what happens to them |
+//! | `recipes` | a test of its own: the recipes of the manual, on the same machines |
 //! | `verdict` | what visitors and operators may notice |
 
 mod booted;
 mod events;
+mod recipes;
 mod verdict;
 
 use std::mem;
@@ -59,6 +61,10 @@ struct Drill<'a> {
 }
 
 impl<'a> Drill<'a> {
+    fn new(machines: Vec<Booted<'a>>, internet: &'a Internet<'a>, packages: &'a Path) -> Self {
+        Self { machines, internet, packages, last_start: 0, rows: Vec::new(), faults: Vec::new() }
+    }
+
     fn machine(&mut self, number: usize) -> &mut Booted<'a> {
         &mut self.machines[number - 1]
     }
@@ -100,7 +106,11 @@ impl<'a> Drill<'a> {
             self.follow(&tutorial_step(number).replace(env!("CARGO_PKG_VERSION"), version.trim()));
         }
         self.follow(Internet::tutorial_step(5).split_once("**No request fails").unwrap().0);
+        self.start_notifiers();
+        self.wait_until_whole();
+    }
 
+    fn start_notifiers(&mut self) {
         let alerts = Internet::tutorial_step(6);
         for number in ALL {
             self.run(number, &format!("cat >ops <<'end'\n{}end", block(&alerts, "sh")));
@@ -108,7 +118,6 @@ impl<'a> Drill<'a> {
         }
         let senders: Vec<_> = self.internet.providers.state().alerts.drain(..).map(|alert| alert.sender).collect();
         assert_eq!(senders, ALL, "the test messages");
-        self.wait_until_whole();
     }
 
     /// The ids of the containers of a service that run on a machine.
@@ -201,14 +210,7 @@ fn site_survives_each_event_on_each_machine_and_only_failures_trigger_alerts() {
     let internet = Internet::start(&outside, &dir.path().join("internet"));
     let machines = ALL.map(|number| Booted::install(&switch, dir.path(), number, &internet.dir)).into();
     let packages = present.folder();
-    let mut drill = Drill {
-        machines,
-        internet: &internet,
-        packages: &packages,
-        last_start: 0,
-        rows: Vec::new(),
-        faults: Vec::new(),
-    };
+    let mut drill = Drill::new(machines, &internet, &packages);
     drill.build(&released.as_ref().unwrap_or(&present).folder());
 
     for (name, event) in EVENTS {

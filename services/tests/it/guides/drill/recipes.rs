@@ -1,0 +1,224 @@
+//! The recipes of the manual, typed as printed into the tutorial's cluster. Small images stand in for those of a public registry.
+
+use std::path::Path;
+
+use testkit::packages::{BOTH, Packages};
+use testkit::turn::Turn;
+
+use super::booted::Booted;
+use super::{Drill, MORE_TOOLS};
+use crate::cluster::{Running, present_programs, unmet_requirement, wait_for};
+use crate::engine::pack;
+use crate::guides::internet::{ALL, Internet, TOOLS, public_address};
+use crate::guides::story::{Terminal as _, block};
+use crate::guides::tutorial_step;
+use crate::hosts::{self, Namespace};
+use crate::postgres::PROGRAMS as POSTGRES;
+use crate::skip::skip;
+
+const PAGE: &str = include_str!("../../../../../docs/recipes.md");
+/// It runs the CI job, and later joins the cluster.
+const SPARE: usize = 4;
+
+/// The files of the images, of the private registry, and a key for SSH. The password of the user `ci` is `secret`.
+const FILES: &str = r#"
+mkdir -p busybox/bin busybox/www registry/etc postgres/etc postgres/usr/share postgres/usr/lib/postgresql/15/lib postgres/var/run/postgresql
+cp /bin/busybox busybox/bin; for name in sh httpd wget sleep cat false echo su chown chmod; do ln -s busybox busybox/bin/$name; done
+echo ok >busybox/www/index.html
+printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}\nhttp: {addr: ":5000"}\n' >registry/etc/registry.yml
+
+cp -r busybox/bin postgres; cp -r /usr/share/postgresql /usr/share/zoneinfo postgres/usr/share
+cp /usr/lib/postgresql/15/lib/plpgsql.so /usr/lib/postgresql/15/lib/dict_snowball.so postgres/usr/lib/postgresql/15/lib
+printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/:/bin/sh\n' >postgres/etc/passwd; printf 'root:x:0:\npostgres:x:999:\n' >postgres/etc/group
+cat >postgres/server <<'end'
+set -e; bin=/usr/lib/postgresql/15/bin data=/var/lib/postgresql/data
+chown postgres $data /var/run/postgresql; chmod 700 $data
+[ -e $data/PG_VERSION ] || su postgres -c "$bin/initdb --auth trust --locale C --no-sync --wal-segsize 1 $data"
+exec su postgres -c "exec $bin/postgres -D $data -c listen_addresses=0.0.0.0"
+end
+
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=DNS:registry.example.com -keyout private.key -out private.crt
+echo 'ci:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a' >passwords
+cat >private.yml <<end
+version: 0.1
+storage: {filesystem: {rootdirectory: $PWD/private}}
+http: {addr: ":443", tls: {certificate: $PWD/private.crt, key: $PWD/private.key}}
+auth: {htpasswd: {realm: test, path: $PWD/passwords}}
+end
+ssh-keygen -q -t ed25519 -N '' -f ci
+# Debian's client is too old for `stack deploy --detach=false`.
+cp -L "$(command -v docker)" docker"#;
+
+/// Gives a machine these files, and starts cron and sshd.
+const PREPARE: &str = r#"
+docker import busybox.tar busybox
+docker import -c 'CMD ["/usr/bin/docker-registry", "serve", "/etc/registry.yml"]' registry.tar registry:2
+docker import -c 'ENV PATH=/usr/lib/postgresql/15/bin:/bin' -c 'CMD ["sh", "/server"]' postgres.tar postgres:15
+ln -sf "$PWD/docker" /usr/bin/docker
+printf '%s registry.example.com\n10.130.0.1 swarm1\n' $CLIENT >>/etc/hosts
+install -D private.crt /etc/docker/certs.d/registry.example.com/ca.crt
+install -D -m 600 ci.pub ~/.ssh/authorized_keys; install -m 600 ci ~/.ssh/id_ed25519
+echo StrictHostKeyChecking no >~/.ssh/config
+ssh-keygen -A; systemctl start ssh cron"#;
+
+/// Release 1 serves its page. Release 2 runs, and never passes its health check.
+const PUSH_RELEASES: &str = r#"
+printf secret | docker login --username ci --password-stdin registry.example.com
+for release in '1 "httpd", "-f", "-h", "/www"' '2 "sleep", "1000"'; do
+  image=registry.example.com/app:${release%% *}
+  printf 'FROM busybox\nSTOPSIGNAL SIGKILL\nCMD [%s]\n' "${release#* }" | docker build --quiet --tag $image -
+  docker push --quiet $image
+done
+docker logout registry.example.com"#;
+
+fn recipe(heading: &str) -> &'static str {
+    PAGE.split("\n## ").find(|section| section.starts_with(heading)).unwrap()
+}
+
+/// Packs the images, and starts the private registry.
+fn serve_images(outside: &Namespace, dir: &Path) -> Running {
+    outside.sh(&format!("cd {}{FILES}", dir.display())).unwrap();
+    pack("/bin/busybox".as_ref(), &dir.join("busybox"));
+    pack("/usr/bin/docker-registry".as_ref(), &dir.join("registry"));
+    for program in ["postgres", "initdb", "psql", "pg_dump", "pg_restore", "pg_isready"] {
+        pack(&Path::new(POSTGRES).join(program), &dir.join("postgres"));
+    }
+
+    let config = dir.join("private.yml").display().to_string();
+    Running::start(outside, &dir.join("private.log"), &["docker-registry", "serve", &config], &[])
+}
+
+impl Drill<'_> {
+    /// The first two steps of the tutorial, and its notifiers.
+    fn build_without_site(&mut self) {
+        let prepare = format!("ufw --force reset\n{}{PREPARE}", self.internet.connect_script());
+        for machine in &mut self.machines {
+            machine.upload(self.packages);
+            machine.boot();
+            machine.run(&prepare).unwrap();
+        }
+        for number in 1..=2 {
+            self.follow(&tutorial_step(number));
+        }
+        self.start_notifiers();
+    }
+
+    #[track_caller]
+    fn wait_for_output(&self, script: &str, text: &str) {
+        wait_for(&format!("{text:?} from {script}"), || {
+            let (Ok(output) | Err(output)) = self.machines[0].run(script);
+            if output.contains(text) { Ok(()) } else { Err(output) }
+        });
+    }
+
+    #[track_caller]
+    fn wait_for_subject(&self, text: &str) {
+        wait_for(&format!("the alert {text:?}"), || {
+            let subjects: Vec<_> =
+                self.internet.providers.state().alerts.iter().map(|alert| alert.subject.clone()).collect();
+            if subjects.iter().any(|subject| subject.contains(text)) { Ok(()) } else { Err(subjects.join("\n")) }
+        });
+    }
+
+    /// The first task of a service with a volume then starts on `swarm3`, which the last recipe loses.
+    fn follow_on_swarm3(&mut self, page: &str) {
+        self.run(1, "gossipctl node update --wait --availability pause swarm1 swarm2");
+        self.follow(page);
+        self.run(1, "gossipctl node update --wait --availability active swarm1 swarm2");
+    }
+
+    fn ship_own_image(&mut self) {
+        let (registry, image) = recipe("Ship your own image").split_once("\nBuild your image").unwrap();
+        self.follow_on_swarm3(registry);
+        self.wait_for_output("curl -sS http://127.0.0.1:5000/v2/", "{}");
+        self.follow(image);
+
+        for address in ALL.into_iter().flat_map(|number| [public_address(number), hosts::v4(number).to_string()]) {
+            let answer = self.machines[SPARE - 1].run(&format!("curl -sS --max-time 1 http://{address}:5000/v2/"));
+            assert!(answer.is_err(), "{address}: {answer:?}");
+        }
+    }
+
+    fn deploy_from_ci(&self) {
+        let recipe = recipe("Deploy from CI");
+        self.run(SPARE, PUSH_RELEASES);
+        self.run(SPARE, &format!("cat >app.yaml <<'end'\n{}end", block(recipe, "yaml")));
+        self.run(SPARE, &format!("cat >deploy.sh <<'end'\n{}end", block(recipe, "sh")));
+        let deploy = |version: u32| {
+            self.machines[SPARE - 1]
+                .run(&format!("VERSION={version} REGISTRY_USER=ci REGISTRY_PASSWORD=secret sh deploy.sh"))
+        };
+
+        deploy(1).unwrap();
+        let failure = deploy(2).unwrap_err();
+        assert!(failure.contains("update paused"), "{failure}");
+        let running = self.run(1, "docker service ps --format '{{.Image}} {{.CurrentState}}' app_web");
+        assert_eq!(running.matches("app:1 Running").count(), 2, "{running}");
+
+        self.run(1, recipe.split('`').find(|quoted| quoted.starts_with("docker service rollback")).unwrap());
+        self.wait_for_output(
+            "docker service ls --filter name=app_web --format '{{.Replicas}} {{.Image}}'",
+            "2/2 registry.example.com/app:1",
+        );
+    }
+
+    /// Returns when cron has run the job, and a further run has begun that fails.
+    fn start_nightly_job(&mut self) {
+        self.follow(&recipe("Run a nightly job").replace("0 3 * * *", "* * * * *"));
+        self.wait_for_output(
+            "[ $(docker service logs report | grep -c 'report written') -ge 2 ] && echo again",
+            "again",
+        );
+        self.run(1, "rm /etc/cron.d/report; docker service update --detach --args false report");
+    }
+
+    fn repair_nightly_job(&self) {
+        self.wait_for_subject("report is down");
+        self.run(1, "docker service update --detach --args 'echo repaired' report");
+        self.wait_for_subject("report is up again");
+    }
+
+    fn add_and_replace_machines(&mut self) {
+        let token = self.run(1, "gossipctl join-token --quiet worker");
+        self.follow(&recipe("Add a machine").replace("--token GDTKN-1-…", &format!("--token {}", token.trim())));
+
+        let (database, removal) = recipe("Replace a dead machine").split_once("\nFinally").unwrap();
+        self.follow(database);
+        self.run(1, "gossipctl service volume forget --node swarm3 registry");
+        self.wait_for_output("docker push --quiet 127.0.0.1:5000/site:1 && echo pushed", "pushed");
+        self.follow(removal);
+    }
+}
+
+#[test]
+fn recipes_work_as_printed() {
+    let postgres = format!("{POSTGRES}/postgres --version");
+    let more = [&postgres, "docker-registry --version", "test -x /usr/sbin/cron", "test -x /usr/sbin/sshd"];
+    if let Some(reason) = unmet_requirement(&[&TOOLS[..], &MORE_TOOLS, &more].concat()) {
+        return skip(&reason);
+    }
+    let _turn = Turn::take();
+    let present = Packages::present(present_programs(), BOTH);
+    let packages = present.folder();
+
+    let dir = tempfile::tempdir().unwrap();
+    let switch = hosts::switch().unwrap();
+    let outside = hosts::connected(&switch, 9, "client", "").unwrap();
+    let internet = Internet::start(&outside, &dir.path().join("internet"));
+    let _registry = serve_images(&outside, &internet.dir);
+    let machines = (1..=SPARE).map(|number| Booted::install(&switch, dir.path(), number, &internet.dir)).collect();
+    let mut cluster = Drill::new(machines, &internet, &packages);
+    cluster.build_without_site();
+
+    cluster.ship_own_image();
+    cluster.follow_on_swarm3(recipe("Back up PostgreSQL"));
+    cluster.start_nightly_job();
+    cluster.deploy_from_ci();
+    for heading in ["Rotate a secret", "Limit the size of logs", "See the CPU and memory"] {
+        cluster.follow(recipe(heading));
+    }
+    cluster.repair_nightly_job();
+    cluster.add_and_replace_machines();
+
+    assert_eq!(PAGE.matches("\n## ").count(), 9, "each recipe needs a step in this test");
+}
