@@ -130,7 +130,7 @@ impl<'a> Drill<'a> {
     #[track_caller]
     fn wait_until_whole(&self) {
         let check = format!(
-            "{ENGINE} ps | grep '(healthy).*shop_traefik'; gossipctl status
+            "{ENGINE} ps | grep '(healthy).*shop_traefik'; gossipctl status || true
              docker service ls --format '{{{{.Name}}}} {{{{.Replicas}}}}'"
         );
         let lines = ["shop_db 1/1", "shop_traefik 3/3", "shop_web 3/3"];
