@@ -13,10 +13,11 @@ use serde_json::{Value, json};
 
 use crate::fleet::{Fleet, can_run_fleet};
 use crate::harness::{
-    Node, Running, form_cluster, start_cluster, wait_all_ready, wait_for, wait_for_output, wait_for_status,
+    Node, Running, form_cluster, in_parallel, start_cluster, wait_all_ready, wait_for, wait_for_output, wait_for_status,
 };
 use crate::notify::{end_service, notifier, wait_for_entry, wait_for_messages};
 use crate::refusals::{fill, on_small_disk, state_dir_of};
+use crate::released_programs::released_programs;
 
 /// The file to which all notifiers of a test append their messages.
 struct Pager(PathBuf);
@@ -260,4 +261,30 @@ fn notifier_of_a_node_that_has_left_says_so_once_and_the_others_say_nothing() {
     // Silence is no event. In this time, a daemon that does not answer would have its alert.
     thread::sleep(Duration::from_secs(20));
     assert_eq!(pager.subjects_until("new", "w2"), ["gossipd on w2 has left the cluster"]);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn released_and_present_notifiers_send_each_alert_once_whichever_is_first() {
+    let Some(released) = released_programs() else { return };
+    let run = |place: &usize| {
+        // The notifier of the manager sends first.
+        let mut nodes = start_cluster(&["m", "w1", "w2"]);
+        nodes[*place].set_programs(&released);
+        nodes[*place].terminate_and_restart();
+        wait_all_ready(&Vec::from_iter(&nodes));
+        let pager = Pager::beside(&nodes[0]);
+        let _notifiers = [0, 1].map(|place| pager.start(&nodes[place], 1, &[]));
+
+        nodes[2].kill();
+        for node in &nodes[..2] {
+            wait_for_post(node, r#"!\"told\":[]"#);
+        }
+        nodes[2].start();
+        for node in &nodes[..2] {
+            wait_for_post(node, r#"\"told\":[]"#);
+        }
+        assert_eq!(pager.subjects_until("ended", "w2"), ["node w2 is down", "node w2 is back"]);
+    };
+    in_parallel(&[0, 1], run);
 }
