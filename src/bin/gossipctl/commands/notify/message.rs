@@ -120,6 +120,8 @@ fn summary(items: &[Item]) -> Vec<String> {
     for Item { key, trouble, .. } in items {
         let said = (nouns(key.kind), ascii(&harmless(&trouble.predicate)));
         match groups.iter_mut().find(|(other, _)| *other == said) {
+            // A warning and the outage that has followed it are resolved in the same words.
+            Some((_, names)) if key.kind.is_warning() && names.contains(&name(&trouble.name)) => {}
             Some((_, names)) => names.push(name(&trouble.name)),
             None => groups.push((said, vec![name(&trouble.name)])),
         }

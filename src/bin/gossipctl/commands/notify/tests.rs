@@ -662,6 +662,16 @@ const WARNINGS: &[Row] = &[
         &["400 b: warning: manager b cannot check the Docker services"],
     ),
     (
+        "the other manager loses its agent, too",
+        "1 warnings=on managers=ab shop@c=unknown, 100 shop@a=unknown, 500 shop@b=unknown, 700 shop@a=well shop@b=well",
+        800,
+        &[
+            "400 a: warning: manager a cannot check the Docker services",
+            "561 a: manager a cannot check the Docker services",
+            "710 a: manager a can check the Docker services again",
+        ],
+    ),
+    (
         "a node that is down has no warnings beside its alert",
         "1 warnings=on, 100 d=down shop=crowded s1=degraded warning=members-down+volume-trouble:ledger.1_waits_for_d",
         2_000,
