@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::fleet::{Family, Fleet, can_run_fleet};
+use crate::fleet::{Family, Fleet, Host, can_run_fleet};
 use crate::harness::{
     GOSSIPCTL, Node, Output, Running, command, is_root, start_cluster, wait_all_ready, wait_for, wait_for_output,
 };
@@ -512,6 +512,10 @@ fn night_of_five_daemons_and_three_notifiers_gives_one_true_message_for_each_inc
     night.hears("queue crashes", &[("swarm1", "service queue is gone")]);
     let _queue = start_queue(&fleet);
     night.hears("queue is started", &[("swarm1", "service queue is up again")]);
+    // A sender that dies before the others have its post leaves them in doubt, and they send the message again.
+    for place in [1, 3] {
+        wait_for_output(&fleet.hosts[place].node, &["endpoint", "ls", "--format", "json"], r#"\"messages\":2"#);
+    }
 
     fleet.set_link(0, "down");
     fleet.hosts[0].node.kill();
@@ -529,9 +533,7 @@ fn night_of_five_daemons_and_three_notifiers_gives_one_true_message_for_each_inc
         ("swarm4", "nodes swarm1, swarm2, swarm3 are down; 21 services are down"),
     ];
     night.hears("a partition", &sides);
-    for host in &fleet.hosts {
-        host.heals();
-    }
+    fleet.hosts.iter().for_each(Host::heals);
     let sides = [
         ("swarm1", "nodes swarm4, swarm5 are back; service db is up again"),
         ("swarm4", "nodes swarm1, swarm2, swarm3 are back; 21 services are up again"),
