@@ -58,7 +58,6 @@ ln -sf "$PWD/docker" /usr/bin/docker
 printf '%s registry.example.com\n10.130.0.1 swarm1\n' $CLIENT >>/etc/hosts
 install -D private.crt /etc/docker/certs.d/registry.example.com/ca.crt
 install -D -m 600 ci.pub ~/.ssh/authorized_keys; install -m 600 ci ~/.ssh/id_ed25519
-echo StrictHostKeyChecking no >~/.ssh/config
 ssh-keygen -A; systemctl start ssh cron"#;
 
 /// Release 1 serves its page. Release 2 runs, and never passes its health check.
@@ -144,10 +143,10 @@ impl Drill<'_> {
         self.run(SPARE, PUSH_RELEASES);
         self.run(SPARE, &format!("cat >app.yaml <<'end'\n{}end", block(recipe, "yaml")));
         self.run(SPARE, &format!("cat >deploy.sh <<'end'\n{}end", block(recipe, "sh")));
-        let deploy = |version: u32| {
-            self.machines[SPARE - 1]
-                .run(&format!("VERSION={version} REGISTRY_USER=ci REGISTRY_PASSWORD=secret sh deploy.sh"))
-        };
+        let host_key = self.run(1, "cat /etc/ssh/ssh_host_ed25519_key.pub");
+        let variables = format!("REGISTRY_USER=ci REGISTRY_PASSWORD=secret HOST_KEY='{}'", host_key.trim());
+        let deploy =
+            |version: u32| self.machines[SPARE - 1].run(&format!("VERSION={version} {variables} sh deploy.sh"));
 
         deploy(1).unwrap();
         let failure = deploy(2).unwrap_err();
