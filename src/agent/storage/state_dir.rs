@@ -899,7 +899,7 @@ pub(crate) fn parse_any(bytes: &[u8]) {
     let path = Path::new(CLUSTER_FILE);
     let _ = (parse::<NodeFile>(path, bytes).is_ok(), parse::<StoredCluster>(path, bytes).is_ok());
     let contacts = parse::<ContactsFile>(path, bytes).map(|file| file.members).unwrap_or_default();
-    contacts.into_iter().for_each(|member| drop(member.known()));
+    contacts.into_iter().for_each(|member| drop(member.known(None)));
     let _ = (parse::<MetadataFile>(path, bytes).is_ok(), addresses_in(bytes));
     let _ = parse::<OutagesFile>(path, bytes);
 }
