@@ -108,6 +108,32 @@ fn removed_file_leaves_no_trace_after_a_reload_or_a_restart_but_a_vanished_direc
 }
 
 #[test]
+fn endpoint_that_replaces_a_removed_file_stays_also_if_the_removal_waits_for_a_silent_node() {
+    let nodes = pair(1);
+    let file = nodes[1].dir().join("services.d/all.toml");
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(&file, "[[service]]\nname = \"old\"\nport = 80\n[[service]]\nname = \"web\"\nport = 80\n").unwrap();
+    nodes[1].signal(Signal::SIGHUP);
+    wait_for_services(&nodes[0], "old Ready, web Ready");
+
+    let wait_for_old = |is_meant: fn(&str) -> bool| {
+        wait_for("the removal", || {
+            let listed = nodes[1].ctl(&["endpoint", "ls", "--format", "json"]).ok();
+            if is_meant(&listed) { Ok(()) } else { Err(listed) }
+        });
+    };
+    nodes[0].signal(Signal::SIGSTOP);
+    fs::remove_file(file).unwrap();
+    nodes[1].signal(Signal::SIGHUP);
+    wait_for_old(|listed| listed.contains("\"disabled\"") || !listed.contains("\"old\""));
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
+    nodes[0].signal(Signal::SIGCONT);
+    wait_for_old(|listed| !listed.contains("\"old\""));
+    let listed = nodes[1].ctl(&["endpoint", "ls", "--format", "json"]).ok();
+    assert!(listed.contains("\"web\"") && !listed.contains("\"disabled\""), "{listed}");
+}
+
+#[test]
 fn node_that_leaves_takes_its_services_along_and_stores_no_disabled_state() {
     let mut nodes = pair(1);
     nodes[1].set_config("on_terminate = \"leave\"");

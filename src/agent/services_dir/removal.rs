@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gossipd_client::api::FILE_LABEL;
+use gossipd_client::api::{FILE_LABEL, Problem};
 use gossipd_core::driver::Terms;
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
@@ -39,13 +39,18 @@ pub(super) async fn obsolete(
     membership.core.query(find).await.map_err(|error| error.to_string())
 }
 
+/// An endpoint, unless `endpoint add` or a program has replaced it. They may do that while a removal waits for the other nodes.
+fn still_of_file(node: &Node, network: NetworkId, id: EndpointId) -> Option<Endpoint> {
+    writes::drafted(node, network, id).filter(|endpoint| endpoint.labels.contains_key(FILE_LABEL))
+}
+
 /// Disables the endpoints on all nodes, which then do not list their services as gone. It ignores errors: the removal reports them.
 pub(super) async fn disable(daemon: &Daemon, membership: &Membership, obsolete: &Obsolete) {
     for (&network, ids) in obsolete {
         let ids = ids.clone();
         let write = move |node: &Node| {
             let disabled = |id| {
-                let endpoint = writes::drafted(node, network, id)?;
+                let endpoint = still_of_file(node, network, id)?;
                 Some((id, Some(Endpoint { state: EndpointState::Disabled, ..endpoint })))
             };
             Write::Set { network, endpoints: ids.into_iter().filter_map(disabled).collect() }
@@ -60,8 +65,11 @@ pub(super) async fn disable(daemon: &Daemon, membership: &Membership, obsolete: 
 
 pub(super) async fn remove(membership: &Membership, obsolete: Obsolete) -> Result<(), String> {
     for (network, ids) in obsolete {
-        let written = writes::set(membership, network.to_string(), Vec::new(), ids).await;
-        written.map_err(|problem| problem.detail)?;
+        let write = move |node: &Node| {
+            let removed = ids.into_iter().filter(|id| still_of_file(node, network, *id).is_some());
+            Write::Set { network, endpoints: removed.map(|id| (id, None)).collect() }
+        };
+        membership.core.write_with(Terms::Plain, write).await.map_err(|refused| Problem::from(refused).detail)?;
     }
     Ok(())
 }
