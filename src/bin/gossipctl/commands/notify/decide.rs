@@ -276,8 +276,11 @@ impl Memory {
             for (key, trouble) in view.possible_troubles() {
                 // A post also survives a reboot. Meanwhile another notifier may have resolved the alert.
                 let has_resolved = |Peer { post, is_live, .. }: &Peer| {
-                    let is_seen =
-                        !trouble.is_own && !key.kind.is_warning() && (post.is_manager || trouble.tasks.is_none());
+                    let could_see = match key.kind {
+                        Kind::ServicesUnwatched => post.saw_services,
+                        _ => post.is_manager || trouble.tasks.is_none(),
+                    };
+                    let is_seen = could_see && !trouble.is_own && !key.kind.is_warning();
                     *is_live && is_seen && post.messages > 0 && !post.lists(digest(&key))
                 };
                 if !peers.iter().any(has_resolved) {

@@ -66,10 +66,14 @@ pub(super) fn is_drained(member: &Member) -> bool {
     member.availability == Some(Availability::Drain)
 }
 
+/// Whether it is down or rebooting.
+pub(super) fn is_off(member: &Member) -> bool {
+    member.status == Status::Down || (member.status != Status::Left && member.is_shutting_down())
+}
+
 /// Whether it is down, drained or rebooting.
 pub(super) fn is_absent(member: &Member) -> bool {
-    member.status == Status::Down
-        || (member.status != Status::Left && (is_drained(member) || member.is_shutting_down()))
+    is_off(member) || (member.status != Status::Left && is_drained(member))
 }
 
 pub(super) fn host_of(member: &Member) -> String {

@@ -1,15 +1,16 @@
 //! Which troubles an announced shutdown excuses. Pure.
 //!
 //! It excuses its node while that is away, the registered services of that node, and the services of containers on any node that were
-//! up before it and failed while the node was away. The excuse of a service ends when the service has been up again. All end after [`TIME`].
+//! up before it and failed while the node was away. The excuse of a service ends when the service has been up again. For a crash loop that
+//! takes a minute, as its tasks serve for a moment after each start. All excuses end after [`TIME`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::classes::Kind;
 use super::look::{Look, Standing};
-use super::troubles::{Key, Trouble};
-use crate::api::{ContainerService, RegisteredState};
+use super::troubles::{Key, Tasks, Trouble};
+use crate::api::{ContainerService, ContainerState, RegisteredState};
 use crate::record::{NodeId, Status};
 
 /// The time for a reboot.
@@ -30,6 +31,8 @@ enum Effect {
     /// The agent has not answered, as on a manager that reboots.
     Unseen,
     Failed,
+    /// It has served again, but no task has stayed up yet.
+    Recovering,
 }
 
 #[derive(Debug)]
@@ -52,8 +55,15 @@ pub(super) struct Reboots {
     proven: BTreeMap<String, Duration>,
 }
 
-const fn is_up(service: &ContainerService) -> bool {
-    service.serving > 0 || service.is_stable
+/// Whether a task serves, or none has to. `is_stable` does not prove that: after an exit with status 0, it holds until a task fails.
+fn is_up(service: &ContainerService) -> bool {
+    let needs_no_task = service.wanted == 0 || service.state == ContainerState::Complete;
+    needs_no_task || (service.serving > 0 && service.crash_loop.is_none())
+}
+
+/// The same, or it rests between two runs.
+fn is_well(service: &ContainerService) -> bool {
+    is_up(service) || (service.is_stable && service.state != ContainerState::Down)
 }
 
 impl Shutdown {
@@ -74,13 +84,15 @@ impl Shutdown {
 
         let all = || services.iter().map(|service| (service.name.clone(), Effect::Unseen)).collect();
         self.containers.get_or_insert_with(all).retain(|name, effect| {
-            let is_up = look.container(name).is_none_or(is_up);
-            let stays = match (*effect, is_up) {
-                (Effect::Failed, true) => false,
-                (Effect::Failed | Effect::Unseen, false) => true,
-                (Effect::NoneYet, _) | (Effect::Unseen, true) => is_away,
+            let Some(service) = look.container(name) else { return false };
+            let (next, stays) = match (*effect, is_up(service)) {
+                (Effect::Failed | Effect::Recovering, true) => (Effect::Recovering, !service.is_stable),
+                (Effect::Recovering, false) => (Effect::Recovering, true),
+                (Effect::Failed | Effect::Unseen, false) => (Effect::Failed, true),
+                (Effect::NoneYet, false) => (Effect::Failed, is_away),
+                (Effect::NoneYet | Effect::Unseen, true) => (Effect::NoneYet, is_away),
             };
-            *effect = if is_up { Effect::NoneYet } else { Effect::Failed };
+            *effect = next;
             stays
         });
     }
@@ -130,7 +142,7 @@ impl Reboots {
         }
         if let Some(services) = &look.services.containers {
             self.up =
-                Some(services.iter().filter(|service| is_up(service)).map(|service| service.name.clone()).collect());
+                Some(services.iter().filter(|service| is_well(service)).map(|service| service.name.clone()).collect());
         }
         self.follow_registered(now, look);
     }
@@ -160,7 +172,11 @@ impl Reboots {
             let is_its_node = trouble.nodes.contains(id);
             match key.kind {
                 Kind::ServiceDown if trouble.tasks.is_some() => {
-                    let has_failed = |excused: &BTreeMap<String, Effect>| excused.get(&key.id) == Some(&Effect::Failed);
+                    let has_failed = |excused: &BTreeMap<String, Effect>| match excused.get(&key.id) {
+                        Some(Effect::Failed) => true,
+                        Some(Effect::Recovering) => trouble.tasks == Some(Tasks::StayUp),
+                        Some(Effect::NoneYet | Effect::Unseen) | None => false,
+                    };
                     (is_its_node && shutdown.returned.is_none()) || shutdown.containers.as_ref().is_none_or(has_failed)
                 }
                 Kind::ServiceDown | Kind::ServiceGone => {

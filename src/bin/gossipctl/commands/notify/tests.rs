@@ -119,6 +119,7 @@ impl Seen<'_> {
 
     /// `shop` is `well`, `young` (up for less than a minute), `starting`, `down`, `short`, `failing` (short, and not stable), `looping`,
     /// `waiting` (for `d`), `waited` (and down), `crowded` (short, without a suitable node), `exempt`, `none`, or `unknown` (no agent).
+    /// After a run that exited with status 0, it is `resting`, or `overdue` (down).
     fn shop(&self) -> Option<Value> {
         let word = self.state("shop");
         let (state, serving, is_stable) = match word {
@@ -127,6 +128,8 @@ impl Seen<'_> {
             "young" => ("as-wanted", 2, false),
             "starting" | "waiting" => ("as-wanted", 0, false),
             "down" | "waited" => ("down", 0, false),
+            "resting" => ("as-wanted", 0, true),
+            "overdue" => ("down", 0, true),
             "short" | "crowded" => ("short", 1, true),
             "failing" | "looping" => ("short", 1, false),
             other => (other, 0, false),
@@ -467,6 +470,16 @@ const RESTARTS: &[Row] = &[
         &["110 a: service s1 is down", "230 a: service s1 is up again"],
     ),
     (
+        "a restart repairs the agent, beside a worker that has sent a message and never saw that alert",
+        "0 managers=a notifier@c=absent shop@b=unknown, 10 finding@b=storage, 100 shop=unknown, 300 notifier@a=restarts shop=well",
+        400,
+        &[
+            "20 b: problem storage is found on b",
+            "160 a: manager a cannot check the Docker services",
+            "310 a: manager a can check the Docker services again",
+        ],
+    ),
+    (
         "another notifier has resolved the alert while the sender was off",
         "100 s1=down, 150 a=down, 200 s1=ready, 300 a=ready, 400 s1=down",
         500,
@@ -616,6 +629,36 @@ const REBOOTS: &[Row] = &[
         &["230 a: service shop is down"],
     ),
     (
+        "its last run exited with status 0, and the next run waits for the node",
+        "50 shop=resting, 100 d=shutdown, 170 shop=overdue, 200 d=ready, 240 shop=resting",
+        600,
+        &[],
+    ),
+    (
+        "its next run does not come",
+        "50 shop=resting, 100 d=shutdown, 170 shop=overdue, 200 d=ready",
+        600,
+        &["410 a: service shop is down"],
+    ),
+    (
+        "it serves for some seconds after each start until its database is back",
+        "100 d=shutdown, 105 shop=starting, 120 shop=young, 125 shop=starting, 140 shop=young, 145 shop=looping, 160 d=ready, 250 shop=well",
+        600,
+        &[],
+    ),
+    (
+        "its crash loop outlasts the time for a reboot",
+        "100 d=shutdown, 105 shop=starting, 120 shop=young, 145 shop=looping, 160 d=ready",
+        600,
+        &["410 a: service shop is crashing again and again"],
+    ),
+    (
+        "a crash loop begins after it has stayed up again",
+        "100 d=shutdown, 105 shop=starting, 120 d=ready shop=young, 170 shop=well, 230 shop=looping",
+        600,
+        &["240 a: service shop is crashing again and again"],
+    ),
+    (
         "the notifier of a rebooted manager learns of the shutdown",
         "100 a=shutdown shop=starting, 130 a=ready, 190 shop=down, 390 shop=well",
         600,
@@ -683,6 +726,12 @@ const WARNINGS: &[Row] = &[
         "1 warnings=on d=resting, 1000 shop=crowded",
         2_000,
         &["1300 a: warning: service shop is short of replicas"],
+    ),
+    (
+        "a drain explains a task that waits, but not a manager that lacks data",
+        "1 warnings=on d=resting, 100 warning=volume-trouble:ledger.1_waits_for_d+data-at-risk:others_lack_it:_d",
+        2_000,
+        &["1000 a: warning: finding data-at-risk is reported on a"],
     ),
     (
         "a report of the agent is not sent twice, and a report of another program is sent",

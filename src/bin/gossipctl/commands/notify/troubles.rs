@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::classes::{self, Class, Kind, Source, Via};
-use super::look::{Look, Standing, host_of, is_absent, is_drained, mentions};
+use super::look::{Look, Standing, host_of, is_absent, is_drained, is_off, mentions};
 use crate::api::{
     ContainerState, Finding, FindingCode, Member, RegisteredService, RegisteredState, ServiceRow, ServiceState,
 };
@@ -193,7 +193,7 @@ impl View<'_> {
         let trouble = Trouble {
             name: code.word().to_owned(),
             is_own: via != Via::Cluster,
-            is_consequence: kind.is_warning() && via != Via::Own && self.mentions_absent_node(what),
+            is_consequence: kind.is_warning() && via != Via::Own && self.follows_from_absent_node(code, what),
             ..self.of_own_node(&format!("is {verb} on {}", self.look.host), what)
         };
         Some((Key::new(kind, code.word()), trouble))
@@ -240,6 +240,16 @@ impl View<'_> {
         let own = failing_command(&self.look.notifier);
         let further = reports.what.split("; ").filter(|part| !duplicates.contains(part) && !part.starts_with(&own));
         Vec::from_iter(further).join("; ")
+    }
+
+    /// A drain only explains trouble with tasks, and with the work on its machine. Many clusters keep a manager drained for good, and its
+    /// broken link or missing data must not stay silent.
+    fn follows_from_absent_node(&self, code: FindingCode, what: &str) -> bool {
+        use FindingCode::{MembersFlapping, NetworkTrouble, ServiceTrouble, VolumeTrouble};
+        if matches!(code, MembersFlapping | NetworkTrouble | ServiceTrouble | VolumeTrouble) {
+            return self.mentions_absent_node(what);
+        }
+        self.look.members.values().any(|member| is_off(member) && mentions(what, member))
     }
 
     fn mentions_absent_node(&self, text: &str) -> bool {
