@@ -158,7 +158,8 @@ mod tests {
             ..endpoint(service, "enabled")
         };
         let disabled = Endpoint { state: EndpointState::Disabled, ..on(1, 4, "db", "a") };
-        let endpoints = [on(1, 1, "web", "a"), on(2, 2, "web", "b"), on(2, 3, "db", "b"), disabled];
+        let endpoints =
+            [on(1, 1, "web", "a"), on(2, 2, "web", "b"), on(2, 3, "db", "b"), disabled, on(2, 5, "web", "a")];
         let metadata = [(CUT_OFF_KEY.to_owned(), "true".to_owned())].into();
         let members = [Member { is_self: true, metadata, ..member(1, "ready") }, member(2, "ready")];
         let catalog = Catalog::of(Changes::of(members.iter(), endpoints.iter()), "dc1", false);
@@ -166,9 +167,12 @@ mod tests {
             ("health/service/web", "passing", "/Service/Address", json!(["10.0.0.1"])),
             ("health/service/web", "passing&tag=k=b", "/Service/Address", json!(["10.0.0.2"])),
             ("health/service/db", "passing", "/Service/Address", json!(["10.0.0.2"])),
-            ("health/checks/web", "", "/Status", json!(["passing", "critical"])),
+            // Traefik and fabio ask so, and take their routes from the tags.
+            ("health/service/web", "", "/Checks/1/Status", json!(["passing", "passing", "critical"])),
+            ("health/checks/web", "", "/Status", json!(["passing", "passing", "critical"])),
             ("health/state/critical", "", "/ServiceName", json!(["db", "web"])),
-            ("catalog/service/web", "", "/ServiceAddress", json!(["10.0.0.1", "10.0.0.2"])),
+            ("health/state/critical", "", "/ServiceTags/0", json!(["k=a", "k=a"])),
+            ("catalog/service/web", "", "/ServiceAddress", json!(["10.0.0.1", "10.0.0.2", "10.0.0.2"])),
         ] {
             let answer = catalog.answer(&parse(&format!("/v1/{path}"), parameters, "dc1").unwrap().0);
             let found = answer.as_array().unwrap().iter().map(|entry| entry.pointer(field).unwrap().clone());

@@ -4,6 +4,7 @@
 //! services, the other instances of that node are critical by their own checks.
 //!
 //! While this node is cut off, the instances of other nodes are critical in the same way if [an own instance](own_first) matches the question.
+//! Without `passing`, the client may select by tags itself, as Traefik and fabio do. Then the own instances must have all tags of the other one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +59,7 @@ struct Exceptions<'a> {
 
 impl<'a> Exceptions<'a> {
     /// `matching`: all instances that match the question.
-    fn among(matching: impl Iterator<Item = (&'a Node, &'a Instance)>) -> Self {
+    fn among(matching: impl Iterator<Item = (&'a Node, &'a Instance)>, query: &Query) -> Self {
         let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (node, instance) in matching {
             if let Some(offer) = instance.offer {
@@ -69,8 +70,14 @@ impl<'a> Exceptions<'a> {
         let mut exceptions = Self::default();
         for offered in by_service.into_values() {
             let best = Offer::best(offered, |(offer, ..)| *offer);
-            exceptions.substituted.extend(best.iter().map(|&(.., instance)| (instance.node, instance.id.as_str())));
-            for (offer, _, instance) in own_first(best, |(_, node, _)| node.member.is_cut_off()) {
+            let kept = own_first(best.clone(), |(_, node, _)| node.member.is_cut_off());
+            let kept_tags: BTreeSet<_> = kept.iter().flat_map(|(.., instance)| &instance.tags).collect();
+            for (.., instance) in best {
+                if query.passing || instance.tags.iter().all(|tag| kept_tags.contains(tag)) {
+                    exceptions.substituted.insert((instance.node, instance.id.as_str()));
+                }
+            }
+            for &(offer, _, instance) in &kept {
                 exceptions.substituted.remove(&(instance.node, instance.id.as_str()));
                 if offer == Offer::LastResort {
                     exceptions.last_resort.entry(instance.node).or_default().insert(instance.id.as_str());
@@ -310,7 +317,7 @@ impl Catalog {
         let on = |id: NodeId| all().filter(move |(_, instance)| instance.node == id);
         match &query.route {
             Route::HealthOfService(name) => {
-                let exceptions = Exceptions::among(of_service(name));
+                let exceptions = Exceptions::among(of_service(name), query);
                 Value::from_iter(of_service(name).filter_map(|(node, instance)| {
                     let checks = [exceptions.node_checks(node), exceptions.instance_checks((node, instance))].concat();
                     let is_listed = !query.passing || checks.iter().all(|check| has_state(check, "passing"));
@@ -320,19 +327,19 @@ impl Catalog {
                 }))
             }
             Route::Checks(state) => {
-                let exceptions = Exceptions::among(all());
+                let exceptions = Exceptions::among(all(), query);
                 let of_nodes = nodes().flat_map(|node| exceptions.node_checks(node));
                 let checks = of_nodes.chain(all().flat_map(|found| exceptions.instance_checks(found)));
                 checks.filter(|check| state == "any" || has_state(check, state)).collect()
             }
             Route::ChecksOfService(name) => {
-                let exceptions = Exceptions::among(of_service(name));
+                let exceptions = Exceptions::among(of_service(name), query);
                 let checks =
                     |(node, instance): (&Node, &Instance)| instance.checks(node, exceptions.is_substituted(instance));
                 of_service(name).flat_map(checks).collect()
             }
             Route::ChecksOfNode(name) => Value::from_iter(named(name).into_iter().flat_map(|node| {
-                let exceptions = Exceptions::among(all());
+                let exceptions = Exceptions::among(all(), query);
                 let of_instances = on(node.member.id).flat_map(|found| exceptions.instance_checks(found));
                 Vec::from_iter(exceptions.node_checks(node).into_iter().chain(of_instances))
             })),
