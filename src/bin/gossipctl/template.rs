@@ -106,8 +106,8 @@ impl Template {
     }
 
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
-        let own_first = context.own_first(&self.selectors);
-        let variables = slips::with_records(Value::from(Serde(own_first.as_ref().unwrap_or(context))));
+        let adapted = context.adapted_to(&self.selectors);
+        let variables = slips::with_records(Value::from(Serde(adapted.as_ref().unwrap_or(context))));
         let render = |name: &str| self.environment.get_template(name)?.render(variables.clone());
         render(&self.name).or_else(|error| {
             self.second_try.as_deref().and_then(|name| render(name).ok()).ok_or_else(|| invalid(&error))

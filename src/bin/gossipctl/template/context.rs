@@ -178,6 +178,25 @@ fn with_substitutes(views: &[EndpointView], me: NodeId, selectors: &Selectors) -
     kept
 }
 
+/// The list of a service without the lower priority that a broken link gives to endpoints without a substitute. If a template selects
+/// the primary, its list would otherwise have only a fallback, and nginx refuses the whole file for that.
+///
+/// `unreached`: the nodes behind broken links within this node's region.
+fn with_irreplaceable_first(
+    views: &[EndpointView],
+    unreached: &BTreeSet<NodeId>,
+    selectors: &Selectors,
+) -> Vec<EndpointView> {
+    let mut adapted = views.to_vec();
+    for view in adapted.iter_mut().filter(|view| unreached.contains(&view.owner)) {
+        let alike: Vec<_> = views.iter().filter(|other| view.is_like(other, selectors)).collect();
+        if alike.iter().all(|other| unreached.contains(&other.owner)) {
+            view.priority -= alike.iter().map(|other| other.priority).min().unwrap_or_default();
+        }
+    }
+    adapted
+}
+
 /// One view for each port of the endpoint.
 fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView> {
     let task = endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string());
@@ -325,14 +344,25 @@ impl Context {
         Self { services: services.collect(), nodes: self.nodes }
     }
 
-    /// What a template gets instead of this context; `None`: this node is not cut off.
-    pub(super) fn own_first(&self, selectors: &Selectors) -> Option<Self> {
-        let me = self.nodes.iter().find(|node| node.member.is_cut_off())?.member.id;
+    /// What a template gets instead of this context; `None`: this node is not cut off, and reaches all members of its region.
+    pub(super) fn adapted_to(&self, selectors: &Selectors) -> Option<Self> {
+        let members = || self.nodes.iter().map(|node| &node.member);
+        let me = members().find(|member| member.is_self)?;
+        let unreached = members().filter(|member| member.is_unreached() && member.region() == me.region());
+        let unreached: BTreeSet<_> = unreached.map(|member| member.id).collect();
+        if !me.is_cut_off() && unreached.is_empty() {
+            return None;
+        }
+
+        let adapt = |views: &[EndpointView]| {
+            let views = with_irreplaceable_first(views, &unreached, selectors);
+            if me.is_cut_off() { with_substitutes(&views, me.id, selectors) } else { views }
+        };
         let services = self.services.iter().map(|service| ServiceView {
             name: service.name.clone(),
             config_name: service.config_name.clone(),
-            endpoints: with_substitutes(&service.endpoints, me, selectors),
-            servers: with_substitutes(&service.servers, me, selectors),
+            endpoints: adapt(&service.endpoints),
+            servers: adapt(&service.servers),
         });
         Some(Self { services: services.collect(), nodes: self.nodes.clone() })
     }

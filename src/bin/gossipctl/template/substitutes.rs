@@ -2,9 +2,11 @@
 //!
 //! A template may select some endpoints of a service, such as the primary by a label. The local standby is no substitute for that primary.
 //! So an own endpoint substitutes for another endpoint only if both are equal in all that the template may select by.
+//! The same holds for a substitute of an endpoint behind a broken link.
 
 use std::collections::BTreeSet;
 
+use gossipd_core::reserved::{LABEL_PREFIX, TAGS_LABEL};
 use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
@@ -18,18 +20,22 @@ pub(crate) struct Selectors {
     named: BTreeSet<String>,
     /// Those of statements and conditions.
     tested: BTreeSet<String>,
+    /// The template uses labels as a whole, as in `server.labels | tojson`.
+    reads_all_labels: bool,
 }
 
 impl Selectors {
     /// Mistakes in the text are left to the parser.
     pub(crate) fn of(text: &str, syntax: SyntaxConfig) -> Self {
-        let mut selectors = Self::default();
+        let tokens: Vec<_> = tokenize(text, false, syntax).map_while(Result::ok).map(|(token, _)| token).collect();
+        let reads_all_labels = (0..tokens.len()).filter_map(|at| tokens.get(at..)).any(starts_with_all_labels);
+        let mut selectors = Self { reads_all_labels, ..Self::default() };
         let mut of_tag = Vec::new();
         let mut may_select = false;
         let mut has_macro = false;
         let mut follows_dot = false;
 
-        for (token, _) in tokenize(text, false, syntax).map_while(Result::ok) {
+        for token in tokens {
             match &token {
                 Token::BlockStart => may_select = true,
                 Token::VariableStart => may_select = false,
@@ -68,7 +74,20 @@ impl Selectors {
 
     /// Whether the template names this label or its value. A printed label counts, as the reader of the file may select by it.
     pub(crate) fn names_label(&self, key: &str, value: &str) -> bool {
-        self.named.contains("labels") && (self.named.contains(key) || self.named.contains(value))
+        // The other labels of gossipd differ between equal replicas, such as the record of a task.
+        let is_of_user = !key.starts_with(LABEL_PREFIX) || key == TAGS_LABEL;
+        let is_named = self.named.contains("labels") && (self.named.contains(key) || self.named.contains(value));
+        is_named || self.reads_all_labels && is_of_user
+    }
+}
+
+/// Whether the tokens begin with `.labels`, and pick no single label from them.
+fn starts_with_all_labels(tokens: &[Token<'_>]) -> bool {
+    let [Token::Dot, Token::Ident("labels"), rest @ ..] = tokens else { return false };
+    match rest {
+        [Token::Dot, Token::Ident(name), ..] => ["items", "keys", "values"].contains(name),
+        [Token::BracketOpen, ..] => false,
+        _ => true,
     }
 }
 
@@ -79,7 +98,7 @@ fn with_parts(string: &str) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
-    use gossipd_core::reserved::CUT_OFF_KEY;
+    use gossipd_core::reserved::{CUT_OFF_KEY, REACH_KEY};
 
     use crate::api::{Endpoint, Member, Port, Service};
     use crate::record::network::Protocol;
@@ -88,13 +107,22 @@ mod tests {
 
     /// The first node is this one. Each node has `db`, whose primary is on the second node. Only that node has `mail`.
     fn context(is_cut_off: bool) -> Context {
+        context_with_mark(is_cut_off.then_some((1, CUT_OFF_KEY)))
+    }
+
+    /// `mark`: a node, and a key in its metadata.
+    fn context_with_mark(mark: Option<(u8, &str)>) -> Context {
         let id = |n: u8| NodeId::from_bytes([n; 16]);
         let member = |n: u8| Member {
             id: id(n),
             hostname: Some(format!("n{n}")),
             status: Status::Ready,
             is_self: n == 1,
-            metadata: (n == 1 && is_cut_off).then(|| (CUT_OFF_KEY.to_owned(), "true".to_owned())).into_iter().collect(),
+            metadata: mark
+                .iter()
+                .filter(|(node, _)| *node == n)
+                .map(|(_, key)| ((*key).to_owned(), "true".to_owned()))
+                .collect(),
             ..crate::fake::member()
         };
         let endpoint = |(n, service, role): (u8, &str, &str)| Endpoint {
@@ -135,6 +163,40 @@ mod tests {
                 let texts = [false, true].map(|is_cut_off| template.render(&context(is_cut_off)).unwrap());
                 assert_eq!(texts, [connected, cut_off], "{list} {selection}");
             }
+        }
+    }
+
+    #[test]
+    fn template_that_prints_all_labels_keeps_endpoints_with_other_labels_on_a_cut_off_node() {
+        for printed in [
+            "{{ one.labels }}",
+            "{{ one.labels | tojson }}",
+            "{% for key, value in one.labels.items() %}{{ key }}={{ value }}{% endfor %}",
+            "{% for key in one.labels %}{{ one.labels[key] }}{% endfor %}",
+        ] {
+            let text = "{% for service in services %}{% for one in service.servers %}PRINTED{% endfor %}{% endfor %}";
+            let template = Template::parse("t.j2", &text.replace("PRINTED", printed)).unwrap();
+            assert_eq!(
+                template.render(&context(true)).unwrap(),
+                template.render(&context(false)).unwrap(),
+                "{printed}"
+            );
+        }
+    }
+
+    #[test]
+    fn endpoint_behind_a_broken_link_is_a_fallback_only_if_the_template_has_a_substitute() {
+        for (unreached, selection, expected) in [
+            (2, "", "n1,n2 backup,n3,;n2,;"),
+            (2, "if one.labels.role == 'primary'", "n2,;n2,;"),
+            (2, "if one.labels.role == 'primary' and one.priority == 0", "n2,;n2,;"),
+            (3, "if one.labels.role == 'standby'", "n1,n3 backup,;;"),
+        ] {
+            let text = "{% for service in services %}{% for one in service.servers SELECTION %}\
+                {{ one.node }}{% if one.priority %} backup{% endif %},{% endfor %};{% endfor %}";
+            let template = Template::parse("t.j2", &text.replace("SELECTION", selection)).unwrap();
+            let rendered = template.render(&context_with_mark(Some((unreached, REACH_KEY)))).unwrap();
+            assert_eq!(rendered, expected, "{selection}");
         }
     }
 
