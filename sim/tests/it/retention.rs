@@ -100,8 +100,36 @@ fn node_that_was_cut_off_forgets_the_members_that_the_others_have_forgotten_mean
 }
 
 #[test]
-fn members_that_fail_one_by_one_are_forgotten_also_after_a_restart_of_each_survivor() {
-    let (mut world, hosts) = cluster(Config { down_retention: Duration::from_secs(200), ..Config::patient() }, 5);
+fn minority_that_has_lost_its_members_one_by_one_keeps_them() {
+    let (mut world, hosts) = cluster(Config { down_retention: Duration::from_secs(100), ..Config::patient() }, 5);
+    world.kill(hosts[4]);
+    world.run_for(50 * SECOND);
+    world.split(&hosts[..2], &hosts[2..4]);
+    world.run_for(200 * SECOND);
+    assert_eq!([down(&world, hosts[0]), down(&world, hosts[2])], [3, 3]);
+}
+
+#[test]
+fn node_that_returns_drops_the_members_whose_successors_have_left_meanwhile() {
+    let (mut world, hosts) = cluster(Config::patient(), 5);
+    world.crash(hosts[1]);
+    for host in &hosts[2..] {
+        world.kill(*host);
+        world.run_for(10 * SECOND);
+        world.restart_with(*host, Disk::Wiped, false);
+        world.run_for(40 * SECOND);
+        world.leave(*host);
+        world.run_for(10 * SECOND);
+    }
+
+    world.restart_with(hosts[1], Disk::Intact, false);
+    world.run_for(20 * SECOND);
+    assert_eq!([down(&world, hosts[0]), down(&world, hosts[1])], [0, 0]);
+}
+
+#[test]
+fn with_forget_after_members_that_fail_one_by_one_are_forgotten_also_after_a_restart_of_each_survivor() {
+    let (mut world, hosts) = cluster(Config { forget_after: Some(Duration::from_secs(200)), ..Config::patient() }, 5);
     for host in &hosts[2..] {
         world.kill(*host);
         world.run_for(40 * SECOND);

@@ -89,7 +89,7 @@ impl Members {
     /// The members that others may have forgotten, each with the time until which this node knew it to be alive.
     fn doubtful_members(&self, parts: &Parts<'_>, now: Now) -> Vec<(NodeId, u64)> {
         // This node's own retention is enough for a member that it has seen fail, unless that retention is paused.
-        let is_paused = self.is_in_minority(parts.detector.health().is_isolated());
+        let is_paused = self.is_in_minority(&parts.core.config, parts.detector.health().is_isolated());
         let down = self.list.iter().filter(|member| member.status == Status::Down).filter_map(|member| {
             let id = member.swim.identity.id;
             let absence = self.retention.of(id).filter(|_| is_paused || self.remembered(id).is_some())?;

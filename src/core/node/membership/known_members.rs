@@ -140,9 +140,10 @@ impl Members {
         }
     }
 
-    /// Whether a node that has started after `former` runs at its address.
+    /// Whether a node that has started after `former` has taken its address. It may have left or failed since.
     fn is_replaced(&self, core: &Context, former: Identity) -> bool {
-        let mut successors = self.list.active_with(former.addr).filter_map(|id| self.list.get(id)?.meta);
+        let mut successors =
+            self.list.iter().filter(|member| member.swim.identity.addr == former.addr).filter_map(|member| member.meta);
         self.is_predecessor(core, &former) || successors.any(|meta| meta.started_generation > former.generation)
     }
 }

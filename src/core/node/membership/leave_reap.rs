@@ -105,7 +105,7 @@ impl Members {
             self.update_own_meta(parts.core, now, |_| {});
         }
         self.return_if_held_down(parts, now);
-        self.count_retention(now, parts.detector.health().is_isolated());
+        self.count_retention(&parts.core.config, now, parts.detector.health().is_isolated());
         for (id, cause) in self.expired(parts.core, self.down_retention(parts), now) {
             if let Some(meta) = self.list.signed_meta(id) {
                 self.forgotten.add(meta);

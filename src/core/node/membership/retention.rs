@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Members;
-use crate::node::REAP_INTERVAL;
 use crate::node::members::member::{KnownMember, Member};
 use crate::node::members::member_list::MemberRef;
 use crate::node::time::{Instant, Now};
+use crate::node::{Config, REAP_INTERVAL};
 use crate::record::{NodeId, Status};
 
 /// Members that fail within so many milliseconds have failed at once.
@@ -100,8 +100,8 @@ impl Members {
     }
 
     /// Adds the time since the last call to the retention of each member.
-    pub(super) fn count_retention(&mut self, now: Now, is_isolated: bool) {
-        let is_in_minority = self.is_in_minority(is_isolated);
+    pub(super) fn count_retention(&mut self, config: &Config, now: Now, is_isolated: bool) {
+        let is_in_minority = self.is_in_minority(config, is_isolated);
         let was_in_minority = std::mem::replace(&mut self.retention.was_in_minority, is_in_minority);
         let had_contact = !is_in_minority && !was_in_minority;
         for (id, absence) in &mut self.retention.absent {
@@ -113,10 +113,17 @@ impl Members {
         }
     }
 
-    /// Whether this node is alone, or has lost more than half of the members at once.
-    pub(super) fn is_in_minority(&self, is_isolated: bool) -> bool {
+    /// Whether this node is alone, or has lost more than half of the members. With `forget_after`, they must have failed at once: such a
+    /// group loses machines one by one, and would otherwise keep them forever.
+    pub(super) fn is_in_minority(&self, config: &Config, is_isolated: bool) -> bool {
         let is_alone = self.list.active_count() == 0 && self.list.iter().any(|member| member.status == Status::Down);
-        is_isolated || is_alone || self.largest_loss() == Loss::MoreThanHalf
+        let has_lost_most = if config.forget_after.is_some() {
+            self.largest_loss() == Loss::MoreThanHalf
+        } else {
+            let count = |wanted: &[Status]| self.list.iter().filter(|member| wanted.contains(&member.status)).count();
+            count(&[Status::Down, Status::Suspect]) > 1 + count(&[Status::Ready])
+        };
+        is_isolated || is_alone || has_lost_most
     }
 
     /// Whether this node may be on the smaller side of a partition, or on one of two equal sides.
