@@ -174,7 +174,7 @@ impl Drill<'_> {
     fn repair_nightly_job(&self) {
         self.wait_for_subject("report is down");
         self.run(1, "docker service update --detach --args 'echo repaired' report");
-        self.wait_for_subject("report is up again");
+        self.wait_for_subject("report needs no task now");
     }
 
     fn add_and_replace_machines(&mut self) {
