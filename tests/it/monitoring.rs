@@ -63,9 +63,11 @@ down      shop   0 of 2 tasks for 2 min: the node is down
     });
     let report: Value = serde_json::from_str(&node.ctl(&["status", "--format", "json"]).stdout).unwrap();
     let mut expected: Value = serde_json::from_str(contract::line("answer services")).unwrap();
-    for field in ["gone", "registered"] {
+    for field in ["gone", "not_back", "registered"] {
         expected[field] = Value::Array(Vec::new());
     }
+    // This answer is that of an agent which does not list them.
+    expected["containers"] = Value::Null;
     assert_eq!(report["services"], expected);
 }
 
