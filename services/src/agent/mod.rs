@@ -102,6 +102,11 @@ pub(crate) async fn run(socket: &Path, args: AgentArgs) -> Result<()> {
     Ok(())
 }
 
+/// The socket of the Docker Engine. None: the agent runs no containers.
+fn engine_socket(args: &AgentArgs) -> Option<PathBuf> {
+    args.docker.clone().or_else(|| args.docker_api.as_ref().map(|_| PathBuf::from("/var/run/docker.sock")))
+}
+
 /// Runs the parts of the agent. It ends when one of them does.
 async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     // First, and also without an engine: until then, the signal would kill the agent.
@@ -113,9 +118,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         let judge = judge.clone();
         metrics::start(address, move || judge.metrics()).await?;
     }
-    let engine =
-        args.docker.clone().or_else(|| args.docker_api.as_ref().map(|_| PathBuf::from("/var/run/docker.sock")));
-    let Some(engine) = engine else {
+    let Some(engine) = engine_socket(&args) else {
         return run_mesh_only(Client::connect(socket).await?, tables, args).await;
     };
     // Before the mesh leads queries to the new address.
