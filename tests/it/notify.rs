@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 use crate::fleet::{Family, Fleet, Host, can_run_fleet};
 use crate::harness::{
-    GOSSIPCTL, Node, Output, Running, command, is_root, start_cluster, wait_all_ready, wait_for, wait_for_output,
+    GOSSIPCTL, Node, Output, Running, command, is_root, start_cluster, start_cluster_on_fixed_ports, wait_all_ready,
+    wait_for, wait_for_output,
 };
 use crate::monitoring::manager_whose_agent_says;
 use crate::released_programs::released_programs;
@@ -228,7 +229,11 @@ fn heartbeat_runs_only_when_the_daemon_answers() {
 }
 
 #[test]
+#[ignore = "needs sed"]
 fn command_that_cannot_be_executed_is_a_finding_from_the_start_and_the_advice_repairs_it() {
+    if !has_programs(&["sed"]) {
+        return;
+    }
     let node = one_node();
     let file = node.dir().join("ops");
     let recipe = file.to_str().unwrap();
@@ -279,7 +284,7 @@ fn second_notifier_of_a_node_with_the_same_name_ends_the_first_one() {
 /// A lone notifier has sent alerts about a node and two services. Then it is restarted right after its daemon, as a package upgrade does.
 fn upgrade_repeats_no_alert_and_resolves_each(earlier: &Path) {
     let present = Path::new(GOSSIPCTL).parent().unwrap();
-    let mut nodes = start_cluster(&["a", "b", "c"]);
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     nodes[0].set_programs(earlier);
     nodes[0].terminate_and_restart();
     wait_all_ready(&Vec::from_iter(&nodes));

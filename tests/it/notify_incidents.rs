@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use crate::fleet::{Fleet, can_run_fleet};
 use crate::harness::{
-    Node, Running, form_cluster, in_parallel, start_cluster, wait_all_ready, wait_for, wait_for_output, wait_for_status,
+    Node, Running, form_cluster, in_parallel, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for,
+    wait_for_output, wait_for_status,
 };
 use crate::notify::{end_service, notifier, wait_for_entry, wait_for_messages};
 use crate::refusals::{fill, on_small_disk, state_dir_of};
@@ -65,7 +66,7 @@ fn announce_shutdown(node: &Node, watcher: &Node) {
 
 #[test]
 fn only_manager_that_dies_while_it_is_drained_gives_one_alert() {
-    let mut nodes = start_cluster(&["m", "w1", "w2"]);
+    let mut nodes = start_cluster_on_fixed_ports(&["m", "w1", "w2"]);
     nodes[0].ctl(&["node", "drain", "--wait", "m"]).ok();
     let pager = Pager::beside(&nodes[1]);
     let _notifiers = [1, 2].map(|place| pager.start(&nodes[place], 1, &[]));
@@ -104,7 +105,7 @@ fn dead_node_that_stays_suspect_behind_a_firewall_gives_one_alert() {
 #[test]
 #[ignore = "long"]
 fn service_that_fails_after_it_was_up_again_is_not_excused_by_the_reboot() {
-    let mut nodes = start_cluster(&["a", "b", "c"]);
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     nodes[2].ctl(&["endpoint", "add", "db", "--port", "80", "--wait"]).ok();
     let pager = Pager::beside(&nodes[0]);
     let _notifier = pager.start(&nodes[0], 1, &[]);
@@ -147,7 +148,7 @@ fn wrapped_service_that_does_not_come_back_after_a_reboot_gives_an_alert() {
 #[test]
 #[ignore = "long"]
 fn rolling_reboot_of_nodes_with_notifiers_gives_no_message() {
-    let mut nodes = start_cluster(&["a", "b", "c"]);
+    let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     for node in &nodes {
         node.ctl(&["endpoint", "add", &format!("db-{}", node.name), "--port", "80", "--wait"]).ok();
     }
@@ -250,7 +251,7 @@ fn full_disk_of_a_node_without_a_notifier_is_one_warning() {
 #[test]
 #[ignore = "long"]
 fn notifier_of_a_node_that_has_left_says_so_once_and_the_others_say_nothing() {
-    let mut nodes = start_cluster(&["m", "w1", "w2"]);
+    let mut nodes = start_cluster_on_fixed_ports(&["m", "w1", "w2"]);
     nodes[2].ctl(&["endpoint", "add", "db", "--port", "80", "--wait"]).ok();
     let pager = Pager::beside(&nodes[0]);
     let _notifiers = [0, 2].map(|place| pager.start(&nodes[place], 1, &["--repeat", "1s"]));
@@ -269,7 +270,7 @@ fn released_and_present_notifiers_send_each_alert_once_whichever_is_first() {
     let Some(released) = released_programs() else { return };
     let run = |place: &usize| {
         // The notifier of the manager sends first.
-        let mut nodes = start_cluster(&["m", "w1", "w2"]);
+        let mut nodes = start_cluster_on_fixed_ports(&["m", "w1", "w2"]);
         nodes[*place].set_programs(&released);
         nodes[*place].terminate_and_restart();
         wait_all_ready(&Vec::from_iter(&nodes));
