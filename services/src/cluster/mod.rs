@@ -9,6 +9,7 @@
 //! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
+//! | [`recovery`] | the moment after this node's isolation |
 //! | [`ports`] | published ports that several services have |
 //! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
 
@@ -19,6 +20,7 @@ pub(crate) mod documents;
 pub(crate) mod index;
 pub(crate) mod pasts;
 pub(crate) mod ports;
+mod recovery;
 pub(crate) mod report;
 pub(crate) mod stamps;
 mod tasks;
@@ -44,6 +46,7 @@ use self::completions::Completions;
 use self::documents::Documents;
 use self::index::{Group, Index};
 use self::pasts::Pasts;
+use self::recovery::Recovery;
 use self::stamps::{Stamp, Stamps};
 use self::tasks::ListedTasks;
 pub(crate) use self::tasks::{ListedTask, TaskAddress};
@@ -484,9 +487,10 @@ impl SharedTables {
     /// The event stream has ended.
     pub(crate) async fn follow(&self, client: &Client) -> Result<()> {
         let mut updates = client.watch(WatchOptions::default());
+        let mut recovery = Recovery::default();
         loop {
             let notice = tokio::select! {
-                notice = updates.next_notice() => notice.context("the event stream has ended")?,
+                notice = recovery.finish_during(self, updates.next_notice()) => notice.context("the event stream has ended")?,
                 () = self.reconnect.notified() => {
                     updates = client.watch(WatchOptions::default());
                     let reason = ResyncReason::Gone("the event stream was interrupted".to_owned());
@@ -502,7 +506,7 @@ impl SharedTables {
                     }
                     self.apply(&update);
                 }
-                Ok(Notice::Standing(standing)) => self.set_standing(standing),
+                Ok(Notice::Standing(standing)) => recovery.follow(self, standing),
                 Ok(_) => {}
                 // The subscription reconnects by itself. The tables keep their content until then.
                 Err(error) => {
