@@ -119,15 +119,19 @@ mod tests {
         assert_eq!(nodes[1]["Node"], format!("same-{}", member(1, "down").id));
     }
 
-    #[test]
-    fn instance_of_a_suspect_node_passes_only_if_no_usable_one_matches() {
-        let on = |node: u8, number: u8, service: &str, tag: &str| Endpoint {
+    /// An enabled endpoint on the node with this number.
+    fn on(node: u8, number: u8, service: &str, tag: &str) -> Endpoint {
+        Endpoint {
             node: NodeId::from_bytes([node; 16]),
             id: EndpointId::from_bytes([number; 16]),
             addresses: vec![format!("10.0.0.{node}/32")],
             labels: [("k".to_owned(), tag.to_owned())].into(),
             ..endpoint(service, "enabled")
-        };
+        }
+    }
+
+    #[test]
+    fn instance_of_a_suspect_node_passes_only_if_no_usable_one_matches() {
         let endpoints = [on(1, 1, "web", "a"), on(2, 2, "web", "b"), on(2, 3, "db", "b")];
         let ask = |suspect: Member, path: &str, parameters: &str| {
             let catalog =
@@ -150,13 +154,6 @@ mod tests {
 
     #[test]
     fn instance_of_another_node_is_critical_only_if_this_node_is_cut_off_and_has_one_that_matches() {
-        let on = |node: u8, number: u8, service: &str, tag: &str| Endpoint {
-            node: NodeId::from_bytes([node; 16]),
-            id: EndpointId::from_bytes([number; 16]),
-            addresses: vec![format!("10.0.0.{node}/32")],
-            labels: [("k".to_owned(), tag.to_owned())].into(),
-            ..endpoint(service, "enabled")
-        };
         let disabled = Endpoint { state: EndpointState::Disabled, ..on(1, 4, "db", "a") };
         let endpoints =
             [on(1, 1, "web", "a"), on(2, 2, "web", "b"), on(2, 3, "db", "b"), disabled, on(2, 5, "web", "a")];
