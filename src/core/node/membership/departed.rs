@@ -5,7 +5,7 @@
 //!
 //! * This node last knew the member to be alive longer ago than its [shortest retention](crate::node::Config::shortest_retention).
 //! * The peer has settled: its lists are complete, or it has run for long enough to list what it remembers.
-//! * The peer cannot have its list from this node, which tells nobody of members that it knows only from its disk.
+//! * The peer cannot have its list from this node: this node sends its peers no member that it knows only from its disk.
 //!
 //! The list of a sync is no answer to that question: it leaves out the members that the peer knows only from its own disk.
 
