@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::fake::{self, FakeDaemon};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::time::{Instant, pause, resume, sleep};
+use tokio::time::{Instant, advance, pause, resume, sleep};
 
 use super::api::Api;
 use super::connection::{CROWDED_TIMEOUT, serve};
@@ -111,7 +111,10 @@ async fn connection_that_has_been_idle_for_a_day_gets_its_answer() {
     client.write_all(b"GET /./a HTTP/1.1\r\n\r\n").await.unwrap();
     client.read_u8().await.unwrap();
     pause();
-    sleep(Duration::from_secs(86_400)).await;
+    sleep(Duration::from_secs(1)).await;
+    // One jump. In a day of single timers, the agent would open hundreds of connections to its daemon, and other tests would run out of files.
+    advance(Duration::from_secs(86_400)).await;
+    sleep(Duration::from_secs(1)).await;
     resume();
     client.write_all(b"GET /./b HTTP/1.0\r\n\r\n").await.unwrap();
     client.read_to_string(&mut text).await.unwrap();
