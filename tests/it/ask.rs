@@ -9,8 +9,8 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::harness::{
-    Node, Running, form_cluster, squeezed, start_cluster, start_cluster_on_fixed_ports, wait_for, wait_for_output,
-    wait_for_status,
+    GOSSIPCTL, Node, Running, form_cluster, squeezed, start_cluster, start_cluster_on_fixed_ports, wait_for,
+    wait_for_output, wait_for_status,
 };
 
 /// Offers a script that runs in the node's folder, and waits until the manager knows that.
@@ -118,7 +118,10 @@ fn command_that_ignores_sigterm_ends_at_the_timeout_at_ctrl_c_and_with_its_daemo
 #[test]
 fn node_that_stays_down_is_unknown_before_the_timeout() {
     let nodes = start_cluster(&["a", "b", "c"]);
-    let _offer = offer(&nodes[0], &nodes[1], "deploy", &format!("kill -STOP {}", nodes[1].pid()));
+    // The daemon starts the command, and then accepts the call. It has done both when it answers another request.
+    let socket = nodes[1].socket();
+    let script = format!("'{GOSSIPCTL}' --socket '{}' members && kill -STOP {}", socket.display(), nodes[1].pid());
+    let _offer = offer(&nodes[0], &nodes[1], "deploy", &script);
     assert_answers(
         &nodes[0],
         "deploy --timeout 2m",
