@@ -155,7 +155,13 @@ impl World {
         let counts_from_us =
             |status| host.started_us().max(awake_us).max(if status == Status::Down { contact_us } else { 0 });
         let ran_us = |status| self.now_us().saturating_sub(counts_from_us(status));
-        let listed_us = |since_ms: u64| host.now(self.now_us()).unix_ms.saturating_sub(since_ms) * 1_000;
+        // A row has the time of the wall clock, but retention does not follow its steps. A wrong clock steps ahead once, at its start or its end.
+        let steps_ms = self.disturbances(Harm::Nothing).map(|fault| match fault.fault.what {
+            What::Clock { step_ms, .. } if fault.hits(observer) => step_ms.unsigned_abs(),
+            _ => 0,
+        });
+        let now_ms = host.now(self.now_us()).unix_ms.saturating_sub(steps_ms.sum());
+        let listed_us = |since_ms: u64| now_ms.saturating_sub(since_ms) * 1_000;
         let old = self.oracle.view(observer).iter().find(|(_, row)| {
             matches!(row.status, Status::Down | Status::Left)
                 && row.identity.generation > 0
