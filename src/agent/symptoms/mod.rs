@@ -18,10 +18,11 @@ pub(super) mod services;
 use std::sync::{Arc, Mutex};
 
 use gossipd_core::node::{Instant, Node};
+use gossipd_core::reserved::REBOOT_TIME;
 
 use self::flapping::{CALM, Flapping};
 use self::reboots::Delays;
-use self::services::{REBOOT, START, Services};
+use self::services::{START, Services};
 use super::storage::outages::Outages;
 use super::time::shortened;
 
@@ -38,7 +39,7 @@ pub(super) struct Symptoms {
 impl Symptoms {
     /// Begins with the endpoints that a node has at its start, and with what its last process has stored.
     pub(super) fn of(node: &Node, now: Instant, stored: Outages) -> Self {
-        let delays = Delays { start: shortened(START), reboot: shortened(REBOOT) };
+        let delays = Delays { start: shortened(START), reboot: shortened(REBOOT_TIME) };
         let mut services = Services::new(delays, stored.clone());
         let tables = node.endpoints();
         for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {

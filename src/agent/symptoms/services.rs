@@ -28,8 +28,6 @@ use crate::agent::storage::outages::{Outages, StoredDown, StoredGone};
 
 /// The time for the first pass of a check. The services agent waits as long for a task.
 pub(super) const START: Duration = Duration::from_secs(60);
-/// The time for a reboot. `gossipctl notify` waits as long for the node.
-pub(super) const REBOOT: Duration = Duration::from_secs(5 * 60);
 /// The tables of a node have arrived so long after its return, or `tables-behind` says why not.
 const TABLES_MS: u64 = 10_000;
 /// Pairs of a service and a node that is down on the disk, at most.
@@ -529,7 +527,8 @@ mod tests {
     fn counted(changes: &str, absence: Option<Absence>, asked: u64) -> &'static str {
         let at = |second: u64| Instant::ZERO + Duration::from_secs(second);
         let name = EndpointName { network: NetworkId::HOST, owner: OWNER, id: EndpointId::from_bytes([2; 16]) };
-        let mut services = Services::new(Delays { start: START, reboot: REBOOT }, Outages::default());
+        let mut services =
+            Services::new(Delays { start: START, reboot: gossipd_core::reserved::REBOOT_TIME }, Outages::default());
         let mut old = None;
         for change in changes.split(", ") {
             let (second, word) = change.split_once(' ').unwrap();

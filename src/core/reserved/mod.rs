@@ -10,6 +10,7 @@
 //! | `calls` | the requests on the socket of a services agent, and their answers |
 //! | `reports` | the kinds of problems that the services agent reports |
 //! | `links` | the network devices of the services agent |
+//! | `times` | the time for a reboot |
 //! | `features` | which members know a feature |
 
 mod calls;
@@ -17,6 +18,7 @@ mod features;
 mod links;
 mod names;
 mod reports;
+mod times;
 mod values;
 
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
@@ -24,4 +26,5 @@ pub use self::features::{Feature, Programs};
 pub use self::links::{AGENT_LINKS, BRIDGE_LINK, CLIENTS_LINK, SECURE_LINK, TUNNEL_LINK};
 pub use self::names::*;
 pub use self::reports::ReportKind;
+pub use self::times::REBOOT_TIME;
 pub use self::values::{Autolock, CertExpiry, LostManager, LostManagers, Register, WrappedKey, prints_what_it_parses};

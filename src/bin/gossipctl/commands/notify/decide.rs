@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gossipd_core::reserved::REBOOT_TIME;
+
 use super::absence::{self, Absence};
 use super::classes::Kind;
 use super::look::{Look, Standing};
 use super::post::{BEGUN_MAX, Peer, Post, TOLD_MAX, digest};
-use super::reboots::{self, Reboots};
+use super::reboots::Reboots;
 use super::troubles::{Key, Trouble, View};
 
 /// The lead of a notifier over the next one. It covers [`GATHER`], and the pauses between their looks.
@@ -328,7 +330,7 @@ impl Memory {
     }
 
     fn follow_reboots(&mut self, settings: Settings, now: Duration, look: &Look, peers: &[Peer]) {
-        let time = reboots::TIME / settings.speedup;
+        let time = REBOOT_TIME / settings.speedup;
         // This process may have started with its machine.
         self.reboots.learn(&std::mem::take(&mut self.inherited.shutdowns), now + time);
         if now < self.started + YOUTH {

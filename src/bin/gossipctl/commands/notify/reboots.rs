@@ -2,7 +2,7 @@
 //!
 //! It excuses its node while that is away, the registered services of that node, and the services of containers on any node that were
 //! up before it and failed while the node was away. The excuse of a service ends when the service has been up again. For a crash loop that
-//! takes a minute, as its tasks serve for a moment after each start. All excuses end after [`TIME`].
+//! takes a minute, as its tasks serve for a moment after each start. All excuses end after `REBOOT_TIME`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,8 +13,6 @@ use super::troubles::{Key, Tasks, Trouble};
 use crate::api::{ContainerService, ContainerState, RegisteredState};
 use crate::record::{NodeId, Status};
 
-/// The time for a reboot.
-pub(super) const TIME: Duration = Duration::from_secs(5 * 60);
 /// A manager sees a failed task so much later than the return of a node.
 const LAG: Duration = Duration::from_secs(5);
 /// The time for the network and for Docker, after the daemon has started.
@@ -113,7 +111,7 @@ impl Reboots {
         }
     }
 
-    /// Takes a look. `time` is [`TIME`].
+    /// Takes a look. `time` is `REBOOT_TIME`.
     pub(super) fn follow(&mut self, now: Duration, look: &Look, time: Duration) {
         for (id, member) in &look.members {
             match (self.shutdowns.get_mut(id), member.is_shutting_down()) {
