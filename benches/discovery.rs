@@ -1,14 +1,16 @@
 //! Time from `kill -9` of a daemon until other programs stop using its service: DNS, nginx, HAProxy, Prometheus.
 //!
 //! ```console
-//! $ cargo bench --bench discovery
+//! $ cargo bench --bench discovery -- [--programs DIR]
 //! ```
+//! `--programs target/dist` measures the programs as they are packaged.
+//!
 //! Three nodes on loopback addresses, each with a web server that goes on after the kill. So the last answer through a
 //! proxy shows when the proxy has dropped the node. Programs that are not installed are left out.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, clippy::print_stdout)]
 
 use std::net::{SocketAddr, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -32,6 +34,14 @@ type Node = daemons::Node<Built>;
 
 const ROUNDS: usize = 20;
 const NAMES: [&str; 3] = ["one", "two", "three"];
+
+/// The folder with `gossipd` and `gossipctl`.
+fn programs() -> PathBuf {
+    match std::env::args().skip_while(|argument| argument != "--programs").nth(1) {
+        Some(folder) => Path::new(&folder).canonicalize().unwrap_or_else(|error| panic!("{folder}: {error}")),
+        None => Path::new(Built::GOSSIPD).parent().unwrap().to_owned(),
+    }
+}
 
 /// The body of a successful answer, or nothing.
 fn body(addr: SocketAddr, path: &str) -> Option<String> {
@@ -85,7 +95,7 @@ fn proxy(node: &Node, dir: &Path, template: &str) -> (SocketAddr, [Program; 2]) 
     node.ctl(&[&render[..], &["--once"]].concat()).ok();
     let started = Program::start(&start);
     let socket = node.socket();
-    let follow = format!("{} --socket {} {}", env!("CARGO_BIN_EXE_gossipctl"), socket.display(), render.join(" "));
+    let follow = format!("{}/gossipctl --socket {} {}", programs().display(), socket.display(), render.join(" "));
     let follow = Program::start(&format!("{follow} --exec '{reload}'"));
     wait_for(template, || body(addr, "/").map(drop).ok_or_else(|| "no answer".to_owned()));
     (addr, [started, follow])
@@ -115,7 +125,8 @@ fn main() {
     }
     let (dns_ip, port) = (unique_ip(), free_port(unique_ip()));
     let (dns, metrics) = (SocketAddr::from((dns_ip, free_port(dns_ip))), SocketAddr::from((dns_ip, free_port(dns_ip))));
-    let mut nodes: Vec<_> = NAMES.map(|name| with_fixed_port(Node::new(name).with_profile("patient"))).into();
+    let mut nodes: Vec<_> =
+        NAMES.map(|name| with_fixed_port(Node::new(name).with_programs(&programs()).with_profile("patient"))).into();
     let first = nodes.remove(0).with_flags(&["--dns-listen", &dns.to_string()]);
     nodes.insert(0, first.with_config(&format!("[metrics]\nlisten = \"{metrics}\"\n")));
     nodes.iter_mut().for_each(Node::start);
