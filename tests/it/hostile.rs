@@ -259,6 +259,7 @@ pub(crate) type ClientKey = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static
 
 /// A TLS connection of a member, or of a client without a certificate.
 fn connect(to: SocketAddr, key: Option<&ClientKey>) -> StreamOwned<ClientConnection, TcpStream> {
+    #[allow(deprecated, reason = "it lacks only post-quantum algorithms, which nodes do not use")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])
