@@ -90,19 +90,24 @@ fn link_that_is_dead_most_of_the_time_is_suspect_within_a_second_of_each_outage(
 
 #[test]
 #[ignore = "long"]
-fn dead_machine_is_suspect_within_six_seconds_while_all_other_machines_download() {
+fn dead_machine_is_suspect_after_some_five_seconds_while_all_other_machines_download() {
     for (nodes, others) in [(3, "['a-1', 'a-2']"), (4, "['a-1', 'a-2', 'a-4']")] {
         let events = format!(
             "{{ kind = 'link', hosts = {others}, at_ms = 10_000, for_ms = 30_000, kilobits_per_s = 5_000, queue_ms = 400, download = true }}, \
              {{ kind = 'crash', hosts = 'a-3', at_ms = 25_000 }}"
         );
-        for outcome in PROFILES[..2].iter().flat_map(|profile| runs(profile, &one_region(nodes), &events, 6)) {
+        let [patient, lan] = ["patient", "lan"].map(|profile| runs(profile, &one_region(nodes), &events, 6));
+        let took_ms = mean(&patient, |outcome| avoided_ms(outcome, 25_000, nodes - 1));
+        assert!(took_ms <= 5_500, "{nodes} nodes: {took_ms} ms on average");
+
+        // The full queues lose probes at random, so one or two runs in a hundred need over six seconds.
+        for outcome in patient.into_iter().chain(lan) {
             let mut changes =
                 outcome.changes.iter().filter(|change| change.at_us > 10_000 * MS && change.at_us < 25_000 * MS);
             // With `lan`, the beginning of a download makes nodes down, and they may not have found each other again.
             if outcome.profile == "patient" || changes.all(|change| change.new != Some(Status::Down)) {
                 let took_ms = avoided_ms(&outcome, 25_000, nodes - 1);
-                assert!(took_ms <= 6_000, "{}, {nodes} nodes, seed {}: {took_ms} ms", outcome.profile, outcome.seed);
+                assert!(took_ms <= 6_500, "{}, {nodes} nodes, seed {}: {took_ms} ms", outcome.profile, outcome.seed);
             }
         }
     }
