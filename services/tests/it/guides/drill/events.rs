@@ -214,6 +214,8 @@ fn cut_network(drill: &mut Drill<'_>) {
             sleep(DUPLICATE_DELAY);
             drill.machine(number).set_cut(false);
             drill.wait_for_alerts(1, &format!("swarm{number} is back"));
+            // Its own notifier sends this at about the same time. Without the wait, the message could count for the next event.
+            drill.wait_for_alerts(1, &format!("gossipd on swarm{number} works again"));
             Excused::Lost { machines: vec![number], at }
         });
     }
