@@ -105,7 +105,8 @@ impl World {
                 has_changed && !self.has_running_twin(host)
             }
         };
-        let is_justified = !is_claimed || self.hosts().any(speaks_for_it);
+        // A process that stands still cannot change its state, and shows it to no program.
+        let is_justified = !is_claimed || self.host(host).is_paused() || self.hosts().any(speaks_for_it);
         let since_us = self.wrong_since((host, host, Topic::Muted), is_justified);
         if is_claimed {
             self.promises.claims.muted_us = Some(now_us);
