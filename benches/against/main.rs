@@ -105,6 +105,8 @@ impl Options {
         while let Some(word) = words.next() {
             let value = words.next().ok_or(format!("{word}: a value is missing"))?;
             let number = |text: &str| text.parse::<usize>().map_err(|error| format!("{word} {text}: {error}"));
+            // The machines of `--late` have another working directory.
+            let folder = |text: &str| std::fs::canonicalize(text).map_err(|error| format!("{word} {text}: {error}"));
             match word.as_str() {
                 "--nodes" => options.nodes = value.split(',').map(number).collect::<Result<_, _>>()?,
                 "--rounds" => options.rounds = number(&value)?,
@@ -113,10 +115,10 @@ impl Options {
                     options.systems =
                         vec![System::named(&value).ok_or(format!("--only {value}: expected gossipd or serf"))?]
                 }
-                "--programs" => options.programs = Some(PathBuf::from(value)),
+                "--programs" => options.programs = Some(folder(&value)?),
                 "--restarts" => options.restarts = Some(number(&value)?),
                 "--late" => options.late = Some(value.parse().map_err(|error| format!("{word} {value}: {error}"))?),
-                "--released" => options.released = Some(PathBuf::from(value)),
+                "--released" => options.released = Some(folder(&value)?),
                 _ => {
                     return Err(format!(
                         "{word}: expected --nodes, --rounds, --idle, --only, --programs, --restarts, --late or --released"
