@@ -220,6 +220,7 @@ impl Crowd {
     async fn ask_daemon(&self, request: &Request) -> Reply {
         let (mut roots, (chain, key)) = (RootCertStore::empty(), self.identity(0));
         roots.add(self.ca.clone().into()).unwrap();
+        #[allow(deprecated, reason = "its replacement needs the provider of ring, which is deprecated, too")]
         let mut config =
             ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap();
         config.alpn_protocols = vec![ALPN.to_vec()];
@@ -235,6 +236,7 @@ impl Crowd {
         let n = asked.to_bits().wrapping_sub(FIRST_IP.to_bits()) as usize;
         let Some(member) = self.members.get(n) else { return Ok(()) };
         let (chain, key) = self.identity(n);
+        #[allow(deprecated, reason = "its replacement needs the provider of ring, which is deprecated, too")]
         let mut config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
         config.alpn_protocols = vec![ALPN.to_vec()];
         stream.set_nodelay(true)?;

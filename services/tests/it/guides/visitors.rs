@@ -57,6 +57,7 @@ impl Visitors {
     pub(super) fn start(internet: &Internet<'_>) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(internet.dir.join("root.pem")).unwrap()).unwrap();
+        #[allow(deprecated, reason = "its replacement needs the provider of ring, which is deprecated, too")]
         let tls = Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
 
         let mut visitors = Vec::new();
