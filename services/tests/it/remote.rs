@@ -102,7 +102,8 @@ fn follow_advice(machines: &[Machine<'_>], name: &str) {
     machines[0].swarm.docker("exec web.1 /bin/sh -c 'echo logged >/proc/1/fd/1'");
     machines[0].wait_for_text(&format!("{} {}", machines[0].swarm.command(), advice("logs", "output")), "logged");
     let refusal = run(&machines[0], "gossipctl service logs --tail 1 web 2>&1");
-    let (_, logs) = refusal.split_once("run 'docker -H unix:///run/gossipd-docker.sock ").expect(&refusal);
+    let start = "run 'docker -H unix:///run/gossipd-docker.sock ";
+    let (_, logs) = refusal.split_once(start).unwrap_or_else(|| panic!("{refusal}"));
     let (logs, end) = logs.split_once('\'').unwrap();
     assert!(machines[0].swarm.docker(logs).ends_with("| logged\n") && end == "\nexit 1\n", "{refusal}");
     let (kill, replace) = (advice("kill", "on swarm2; there"), advice("restart", "all tasks"));
