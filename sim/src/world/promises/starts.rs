@@ -23,6 +23,8 @@ pub(super) struct Starts {
     joined_until_us: BTreeMap<HostId, u64>,
     /// Until when any process of each host has listed a member as up, once it no longer does.
     pub(super) up_until_us: BTreeMap<(HostId, usize), u64>,
+    /// When each process has stopped, by its host and the generation of its start.
+    pub(super) stopped_us: BTreeMap<(HostId, u64), u64>,
 }
 
 impl World {
@@ -47,6 +49,14 @@ impl World {
         if self.is_joined(host) {
             self.promises.starts.joined_until_us.insert(host, self.now_us());
         }
+        if let Some(started) = self.started_generation(host) {
+            self.promises.starts.stopped_us.insert((host, started), now_us);
+        }
+    }
+
+    /// The generation with which the present process on `host` has started.
+    pub(super) fn started_generation(&self, host: HostId) -> Option<u64> {
+        Some(self.node(host)?.member(self.node_id(host))?.meta?.started_generation)
     }
 
     /// Whether the node on `host` tells its programs that it is joined.
