@@ -198,15 +198,15 @@ impl World {
 
     /// The node on `host` yields to another node with its id: that node must not have started later.
     pub(super) fn judge_yielding(&mut self, host: HostId) {
-        let Some(started) = self.started_generation(host) else { return };
+        let started = self.started_generation(host);
         // The news of a process can arrive after its end.
         let has_just_run_earlier = |other: HostId| {
+            let Some(started) = started else { return false };
             let mut earlier = self.promises.starts.stopped_us.range((other, 0)..=(other, started));
             earlier.any(|(_, stopped_us)| stopped_us + RPC_US > self.now_us())
         };
         let mut others = self.hosts().filter(|other| *other != host && self.node_id(*other) == self.node_id(host));
-        let later =
-            others.find(|other| self.started_generation(*other) > Some(started) && !has_just_run_earlier(*other));
+        let later = others.find(|other| self.started_generation(*other) > started && !has_just_run_earlier(*other));
         self.promise(Rule::Told, later.is_none(), |_| {
             format!("{host} yields to {}, which has started later", later.unwrap_or(host))
         });
