@@ -1,10 +1,13 @@
 //! Listen and advertise addresses on hosts with several interfaces and Docker's bridges.
 
+use std::path::Path;
+
 use gossipd::api::{Finding, FindingCode, StatusReport};
 use gossipd_core::reserved::AGENT_LINKS;
 
 use crate::fleet::{Namespace, PORT};
 use crate::harness::{GOSSIPCTL, Node, Output, free_port, unique_ip, wait_all_ready, wait_for, wait_for_output};
+use crate::released_programs::released_programs;
 use crate::sandbox;
 
 /// Bridges that Docker adds to a host: the default bridge, the swarm's gateway bridge, and one of a user-defined
@@ -146,6 +149,27 @@ fn node_returns_from_a_floating_address_to_its_own_but_not_after_a_restart() {
 fn finding(node: &Node, code: FindingCode) -> Option<Finding> {
     let report: StatusReport = serde_json::from_str(&node.get("/v1/status").body).unwrap();
     report.findings.into_iter().find(|finding| finding.code == code)
+}
+
+#[test]
+#[ignore = "needs root, tools and the released programs"]
+fn released_version_starts_with_a_stored_former_address_and_the_warning_returns_after_the_upgrade() {
+    let Some(released) = released_programs() else { return };
+    let Some([mut machine, _peer]) = two_machines() else { return };
+    machine.node.ctl(&["init", "--advertise-addr", "eth1"]).ok();
+    machine.node.terminate();
+    machine.namespace.sh("ip addr flush dev eth1; ip addr add 10.130.0.101/16 dev eth1");
+    machine.node.start();
+    machine.add_address("eth1", "10.130.0.1/16");
+    assert!(finding(&machine.node, FindingCode::FormerAddress).is_some());
+
+    machine.node.set_programs(&released);
+    machine.node.terminate_and_restart();
+    assert_eq!(machine.addresses(), both("10.130.0.101:7946"));
+
+    machine.node.set_programs(Path::new(GOSSIPCTL).parent().unwrap());
+    machine.node.terminate_and_restart();
+    assert!(finding(&machine.node, FindingCode::FormerAddress).is_some());
 }
 
 #[test]
