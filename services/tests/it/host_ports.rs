@@ -134,6 +134,15 @@ fn wait_for_answers(machine: &Machine<'_>, expected: &str) {
     });
 }
 
+/// Leaves a task of `app` on port 8080, which the spec no longer has.
+fn start_old_task_that_keeps_its_port(machine: &Machine<'_>) {
+    create_named(machine, "app", "--publish 8080:80").unwrap();
+    wait_for_answers(machine, "app");
+    // The image is missing, so the old task runs on.
+    machine.swarm.docker("service update --detach --no-resolve-image --publish-rm 80 --image absent app");
+    machine.wait_for_text("gossipctl status", "8080/tcp is still open");
+}
+
 #[test]
 fn port_moves_to_another_service_when_that_has_a_task_and_stays_there_after_a_restart_of_the_agent() {
     on_machines(
@@ -141,11 +150,7 @@ fn port_moves_to_another_service_when_that_has_a_task_and_stays_there_after_a_re
         |_| (),
         |machines| {
             let machine = &mut machines[0];
-            create_named(machine, "app", "--publish 8080:80").unwrap();
-            wait_for_answers(machine, "app");
-            // The image is missing, so the old task runs on.
-            machine.swarm.docker("service update --detach --no-resolve-image --publish-rm 80 --image absent app");
-            machine.wait_for_text("gossipctl status", "8080/tcp is still open");
+            start_old_task_that_keeps_its_port(machine);
             create_named(machine, "proxy", "--replicas 0 --publish 8080:80").unwrap();
             machine.swarm.restart();
             wait_for_pass(machine, 9_000);
@@ -156,6 +161,33 @@ fn port_moves_to_another_service_when_that_has_a_task_and_stays_there_after_a_re
             machine.swarm.docker("service scale --detach proxy=0");
             wait_for_answers(machine, "closed");
             machine.swarm.restart();
+            wait_for_pass(machine, 9_001);
+            wait_for_answers(machine, "closed");
+            assert_eq!(machine.containers("app").len(), 1);
+        },
+    );
+}
+
+#[test]
+fn port_that_has_moved_stays_with_its_new_owner_after_a_downgrade_and_an_upgrade() {
+    let Some(released) = released_programs() else { return };
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &mut machines[0];
+            start_old_task_that_keeps_its_port(machine);
+            create_named(machine, "proxy", "--publish 8080:80").unwrap();
+            wait_for_answers(machine, "proxy");
+
+            machine.install(&released);
+            wait_for_pass(machine, 9_000);
+            wait_for_answers(machine, "proxy");
+            machine.swarm.docker("service scale --detach proxy=0");
+            wait_for_answers(machine, "closed");
+
+            // Only `ports.json` now tells that the port has moved.
+            machine.install(present_programs());
             wait_for_pass(machine, 9_001);
             wait_for_answers(machine, "closed");
             assert_eq!(machine.containers("app").len(), 1);
