@@ -1,4 +1,5 @@
-//! Upgrades, downgrades and removals of both Debian packages under a real systemd, while their units are in use.
+//! Upgrades, downgrades and removals of both Debian packages and of the tarball under a real systemd, while their units
+//! are in use.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -35,6 +36,17 @@ rm render/lost.env"#;
 /// What the engine does for a task that mounts the socket.
 const MOUNT_SOCKET: &str = "touch /var/task.sock && mount --bind /run/gossipd-services/docker.sock /var/task.sock";
 
+/// Packs the files of the package `gossipd` into a tarball, and installs that with the script in the same folder.
+const INSTALL_TARBALL: &str = r#"set -e
+cd /var/packages
+version=$(dpkg-deb --field gossipd_*.deb Version | cut -d - -f 1)
+name=gossipd-$version-$(uname -m)-linux
+mkdir -p $name/packages
+dpkg-deb --extract gossipd_*.deb $name/packages/gossipd
+tar -c $name | gzip -1 >$name.tar.gz
+sha256sum $name.tar.gz >>SHA256SUMS
+sh install.sh --packages . --version $version"#;
+
 fn programs() -> &'static Path {
     Path::new(GOSSIPD).parent().unwrap()
 }
@@ -69,6 +81,18 @@ fn install(machine: &Machine, packages: &Packages) -> String {
         std::fs::copy(packages.file(name), machine.0.path(&format!("/var/{name}.deb"))).unwrap();
     }
     dpkg(machine, "--install /var/gossipd.deb /var/gossipd-services.deb")
+}
+
+/// Returns what the script has printed to stderr.
+#[track_caller]
+fn install_tarball(machine: &Machine, packages: &Packages) -> String {
+    machine.sh("rm -rf /var/packages && mkdir /var/packages").ok();
+    for file in std::fs::read_dir(packages.folder()).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), machine.0.path("/var/packages").join(file.file_name())).unwrap();
+    }
+    let done = machine.sh(INSTALL_TARBALL);
+    assert_eq!(done.code, 0, "{done:#?}");
+    done.stderr
 }
 
 fn ask_socket(machine: &Machine, socket: &str) -> Result<(), String> {
@@ -153,6 +177,46 @@ fn upgrade_from_the_released_packages_keeps_a_mounted_socket_and_restarts_runnin
 
     assert_eq!(alerts(&machine), ["queue", "mail", "cache"]);
     assert_eq!(state(&machine, "gossipd-notify@paused"), "inactive");
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn upgrade_from_the_released_tarball_restarts_running_units_and_uninstall_stops_them() {
+    if !can_run() {
+        return;
+    }
+    let Some(released) = &*RELEASED else { return };
+    let machine = boot();
+    machine.sh("rm /usr/bin/apt-get").ok();
+    install_tarball(&machine, released);
+    machine.sh("cd /etc/gossipd && mkdir -p notify render answer").ok();
+    machine.sh(SET_UP).ok();
+    lose_service(&machine, "queue");
+
+    let warnings = install_tarball(&machine, &PRESENT);
+    assert!(warnings.contains("a unit of gossipd has not restarted"), "{warnings}");
+    wait_for_units_with_the_installed_program(&machine);
+    lose_service(&machine, "mail");
+    assert_eq!(state(&machine, "gossipd-notify@paused"), "inactive");
+
+    let done = machine.sh("sh /var/packages/install.sh --uninstall");
+    assert_eq!(done.code, 0, "{done:#?}");
+    assert_eq!(machine.sh("pgrep -a gossip").stdout, "");
+    assert_eq!(alerts(&machine), ["queue", "mail"]);
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn command_of_the_notifier_unit_gets_the_home_folder_of_root() {
+    if !can_run() {
+        return;
+    }
+    let machine = boot();
+    install(&machine, &PRESENT);
+    machine.sh(SET_UP).ok();
+    machine.sh("sed -i '1a echo $HOME >/var/home-of-command' /etc/gossipd/notify/ops").ok();
+    lose_service(&machine, "queue");
+    assert_eq!(machine.sh("cat /var/home-of-command").ok(), "/root\n");
 }
 
 #[test]
