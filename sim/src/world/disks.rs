@@ -156,7 +156,11 @@ impl World {
     fn store_batch(&mut self, host: HostId, Batch { specs, own_specs, deltas, leases }: &Batch) {
         for (slot, new) in specs {
             match new {
-                InSlot::Entry(spec) => self.host_mut(host).store_spec(*slot, Arc::clone(spec)),
+                InSlot::Entry(spec) => {
+                    self.host_mut(host).store_spec(*slot, Arc::clone(spec));
+                    let holder = (host, self.node_id(host));
+                    self.oracle.specs.note_stored(holder, spec);
+                }
                 InSlot::Deleted(at) => self.host_mut(host).delete_spec(*slot, Some(*at)),
                 InSlot::Nothing => self.host_mut(host).delete_spec(*slot, None),
             }

@@ -243,6 +243,17 @@ impl SpecOracle {
         }
     }
 
+    /// A disk has taken this entry. A demotion that arrives together with a later promotion appears in no view, but still makes
+    /// the entries of the demoted node void.
+    pub(in crate::world) fn note_stored(&mut self, holder: (HostId, NodeId), signed: &SignedSpec) {
+        let demotion = signed.entry().ok().filter(|entry| entry.value == SpecValue::Role(Role::Worker));
+        let accepted = demotion.and_then(|entry| self.all.get_mut(*self.by_timestamp.get(&entry.timestamp)?));
+        if let Some(accepted) = accepted.filter(|accepted| !accepted.holders.contains(&holder)) {
+            accepted.holders.push(holder);
+            self.expected_hash = None;
+        }
+    }
+
     /// The node on `host` has stopped, and does not have to receive anything. `unstored`: its entries that were on their way to the disk.
     pub(in crate::world) fn stop(&mut self, host: HostId, unstored: &[Timestamp]) {
         self.all.iter_mut().for_each(|accepted| {
