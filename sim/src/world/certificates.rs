@@ -39,10 +39,13 @@ impl World {
     /// Whether `host` got its certificate before a rotation that has not waited for it: `peer` has the step that introduces the new CA only
     /// under that CA. Such a node has to join again (`docs/limits.md`).
     pub(super) fn has_missed_rotation(&self, host: HostId, peer: HostId) -> bool {
-        let Some(anchors) = self.anchors(host) else {
+        let Some((anchors, node)) = self.anchors(host).zip(self.node(peer)) else {
             return false;
         };
-        self.host(peer).stored_specs().any(|signed| {
+        // The peer sends the signatures that it has in memory. Its disk may still have the former ones.
+        let stored: Vec<_> = self.host(peer).stored_specs().cloned().collect();
+        let (in_memory, _) = node.compare_unproven(&stored);
+        in_memory.iter().any(|signed| {
             signed.entry().is_ok_and(|entry| {
                 matches!(&entry.value, SpecValue::Ca(CaStep { phase: CaPhase::Trust, .. }))
                     && signed.proof(&anchors, entry.timestamp.signer).is_err()
