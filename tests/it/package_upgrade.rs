@@ -67,10 +67,18 @@ fn boot() -> Machine {
     machine
 }
 
-/// Returns what dpkg has printed to stderr.
+/// Boots a machine, installs the present packages, and runs [`SET_UP`].
+fn boot_with_running_units() -> Machine {
+    let machine = boot();
+    install(&machine, &PRESENT);
+    machine.sh(SET_UP).ok();
+    machine
+}
+
+/// Runs a script that must succeed, but may warn. Returns what it has printed to stderr.
 #[track_caller]
-fn dpkg(machine: &Machine, arguments: &str) -> String {
-    let done = machine.sh(&format!("dpkg {arguments}"));
+fn warnings_of(machine: &Machine, script: &str) -> String {
+    let done = machine.sh(script);
     assert_eq!(done.code, 0, "{done:#?}");
     done.stderr
 }
@@ -80,7 +88,7 @@ fn install(machine: &Machine, packages: &Packages) -> String {
     for name in BOTH {
         std::fs::copy(packages.file(name), machine.0.path(&format!("/var/{name}.deb"))).unwrap();
     }
-    dpkg(machine, "--install /var/gossipd.deb /var/gossipd-services.deb")
+    warnings_of(machine, "dpkg --install /var/gossipd.deb /var/gossipd-services.deb")
 }
 
 /// Returns what the script has printed to stderr.
@@ -90,9 +98,7 @@ fn install_tarball(machine: &Machine, packages: &Packages) -> String {
     for file in std::fs::read_dir(packages.folder()).unwrap().map(Result::unwrap) {
         std::fs::copy(file.path(), machine.0.path("/var/packages").join(file.file_name())).unwrap();
     }
-    let done = machine.sh(INSTALL_TARBALL);
-    assert_eq!(done.code, 0, "{done:#?}");
-    done.stderr
+    warnings_of(machine, INSTALL_TARBALL)
 }
 
 fn ask_socket(machine: &Machine, socket: &str) -> Result<(), String> {
@@ -199,8 +205,7 @@ fn upgrade_from_the_released_tarball_restarts_running_units_and_uninstall_stops_
     lose_service(&machine, "mail");
     assert_eq!(state(&machine, "gossipd-notify@paused"), "inactive");
 
-    let done = machine.sh("sh /var/packages/install.sh --uninstall");
-    assert_eq!(done.code, 0, "{done:#?}");
+    warnings_of(&machine, "sh /var/packages/install.sh --uninstall");
     assert_eq!(machine.sh("pgrep -a gossip").stdout, "");
     assert_eq!(alerts(&machine), ["queue", "mail"]);
 }
@@ -211,9 +216,7 @@ fn command_of_the_notifier_unit_gets_the_home_folder_of_root() {
     if !can_run() {
         return;
     }
-    let machine = boot();
-    install(&machine, &PRESENT);
-    machine.sh(SET_UP).ok();
+    let machine = boot_with_running_units();
     machine.sh("sed -i '1a echo $HOME >/var/home-of-command' /etc/gossipd/notify/ops").ok();
     lose_service(&machine, "queue");
     assert_eq!(machine.sh("cat /var/home-of-command").ok(), "/root\n");
@@ -226,9 +229,7 @@ fn downgrade_needs_a_new_mount_of_the_socket_and_a_restart_of_the_units() {
         return;
     }
     let Some(released) = &*RELEASED else { return };
-    let machine = boot();
-    install(&machine, &PRESENT);
-    machine.sh(SET_UP).ok();
+    let machine = boot_with_running_units();
     machine.sh("systemctl stop gossipd-render@lost").ok();
     mount_socket(&machine);
 
@@ -252,12 +253,10 @@ fn removal_stops_the_units_of_gossipctl_and_a_new_installation_starts_them() {
     if !can_run() {
         return;
     }
-    let machine = boot();
-    install(&machine, &PRESENT);
-    machine.sh(SET_UP).ok();
+    let machine = boot_with_running_units();
     wait_for_units_with_the_installed_program(&machine);
 
-    dpkg(&machine, "--remove gossipd-services gossipd");
+    warnings_of(&machine, "dpkg --remove gossipd-services gossipd");
     for unit in UNITS {
         assert_ne!(state(&machine, unit), "active", "{unit}");
     }
@@ -267,7 +266,7 @@ fn removal_stops_the_units_of_gossipctl_and_a_new_installation_starts_them() {
     install(&machine, &PRESENT);
     wait_for_units_with_the_installed_program(&machine);
 
-    dpkg(&machine, "--purge gossipd-services gossipd");
+    warnings_of(&machine, "dpkg --purge gossipd-services gossipd");
     assert_eq!(machine.sh("find /etc/systemd/system -name 'gossipd*'").ok(), "");
     machine.sh("test -x /etc/gossipd/notify/ops").ok();
 }
@@ -278,9 +277,7 @@ fn upgrade_and_removal_finish_within_a_unit_of_gossipctl() {
     if !can_run() {
         return;
     }
-    let machine = boot();
-    install(&machine, &PRESENT);
-    machine.sh(SET_UP).ok();
+    let machine = boot_with_running_units();
     // A restart of the daemon ends the process group of an answer, so the program detaches dpkg.
     let program = r#"#!/bin/sh
 setsid -f sh -c "dpkg $(cat); echo dpkg has exited with \$?" >/var/dpkg.out 2>&1 </dev/null
