@@ -1,12 +1,12 @@
 //! Listen and advertise addresses on hosts with several interfaces and Docker's bridges.
 
-use std::path::Path;
-
 use gossipd::api::{Finding, FindingCode, StatusReport};
 use gossipd_core::reserved::AGENT_LINKS;
 
 use crate::fleet::{Namespace, PORT};
-use crate::harness::{GOSSIPCTL, Node, Output, free_port, unique_ip, wait_all_ready, wait_for, wait_for_output};
+use crate::harness::{
+    GOSSIPCTL, Node, Output, free_port, present_programs, unique_ip, wait_all_ready, wait_for, wait_for_output,
+};
 use crate::released_programs::released_programs;
 use crate::sandbox;
 
@@ -167,7 +167,7 @@ fn released_version_starts_with_a_stored_former_address_and_the_warning_returns_
     machine.node.terminate_and_restart();
     assert_eq!(machine.addresses(), both("10.130.0.101:7946"));
 
-    machine.node.set_programs(Path::new(GOSSIPCTL).parent().unwrap());
+    machine.node.set_programs(present_programs());
     machine.node.terminate_and_restart();
     assert!(finding(&machine.node, FindingCode::FormerAddress).is_some());
 }

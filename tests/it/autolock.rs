@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use crate::backup::{has_no_tar, restore};
 use crate::harness::{
-    Node, problem, start_cluster_on_fixed_ports, wait_all_ready, wait_contacts_stored, wait_for, wait_for_token,
-    with_fixed_port,
+    Node, present_programs, problem, start_cluster_on_fixed_ports, wait_all_ready, wait_contacts_stored, wait_for,
+    wait_for_token, with_fixed_port,
 };
 use crate::released_programs::released_programs;
 
@@ -269,7 +269,7 @@ fn earlier_manager_prevents_autolock_and_is_a_finding_if_it_comes_later() {
 #[ignore = "needs the released programs"]
 fn managers_of_both_versions_share_the_unlock_key_and_each_version_unlocks_the_disk_of_the_other() {
     let Some(released) = released_programs() else { return };
-    let present = Path::new(crate::harness::GOSSIPD).parent().unwrap();
+    let present = present_programs();
     let mut nodes = start_cluster_on_fixed_ports(&["m1"]);
     nodes.push(with_fixed_port(Node::new("m2").with_programs(&released)));
     nodes[1].start();

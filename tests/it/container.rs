@@ -6,7 +6,7 @@ use std::path::Path;
 use testkit::services::cluster::{Cluster, unmet_requirement};
 use testkit::services::engine::{Engine, pack};
 
-use crate::harness::{GOSSIPD, wait_for};
+use crate::harness::{GOSSIPD, present_programs, wait_for};
 use crate::package::{PACKAGE, PROGRAMS};
 use crate::sandbox::has_programs;
 use crate::skip::skip;
@@ -37,7 +37,7 @@ fn wait_for_text(engine: &Engine<'_>, line: &str, text: &str) {
 #[test]
 #[ignore = "needs root and tools"]
 fn containers_form_a_cluster_without_root_and_get_udp_behind_a_published_port() {
-    let programs = Path::new(GOSSIPD).parent().unwrap();
+    let programs = present_programs();
     if let Some(reason) = unmet_requirement(programs, &["dockerd --version", "busybox true", "docker-compose version"])
     {
         return skip(&reason);

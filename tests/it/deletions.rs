@@ -6,12 +6,10 @@ use std::path::Path;
 use gossipd::record::Status;
 
 use crate::ca::wait_has_ca_key;
-use crate::harness::{GOSSIPD, Node, wait_all_ready, wait_for, wait_for_status, wait_not_listed, with_fixed_port};
+use crate::harness::{
+    Node, present_programs, wait_all_ready, wait_for, wait_for_status, wait_not_listed, with_fixed_port,
+};
 use crate::released_programs::released_programs;
-
-fn present_programs() -> &'static Path {
-    Path::new(GOSSIPD).parent().unwrap()
-}
 
 fn started(name: &str, programs: &Path, config: &str) -> Node {
     let mut node = with_fixed_port(Node::new(name)).with_programs(programs).with_config(config);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
@@ -19,6 +20,11 @@ pub(crate) use testkit::http::{Response, http};
 pub(crate) const GOSSIPD: &str = env!("CARGO_BIN_EXE_gossipd");
 /// The operator's program.
 pub(crate) const GOSSIPCTL: &str = env!("CARGO_BIN_EXE_gossipctl");
+
+/// The folder of the programs under test.
+pub(crate) fn present_programs() -> &'static Path {
+    Path::new(GOSSIPD).parent().unwrap()
+}
 
 /// gossipd as cargo has built it.
 pub(crate) struct Built;

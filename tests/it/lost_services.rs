@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::Path;
 use std::process::Stdio;
 
 use gossipd::api::{FindingCode, RegisteredState, ServicesReport};
@@ -12,7 +11,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    GOSSIPD, Node, Running, drain_last_endpoint, start_cluster, start_cluster_on_fixed_ports, wait_for,
+    Node, Running, drain_last_endpoint, present_programs, start_cluster, start_cluster_on_fixed_ports, wait_for,
     wait_for_output, wait_for_status,
 };
 use crate::released_programs::released_programs;
@@ -321,7 +320,7 @@ fn released_version_starts_beside_the_file_of_outages_and_leaves_it() {
     add(&nodes[0], "web", &[]);
     wait_for_services(&nodes[1], "ledger Down, web Ready, queue gone");
 
-    nodes[0].set_programs(Path::new(GOSSIPD).parent().unwrap());
+    nodes[0].set_programs(present_programs());
     nodes[0].terminate_and_restart();
     wait_for_services(&nodes[0], "ledger Down, web Ready, queue gone");
 }

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 
 use crate::fleet::{Family, Fleet, Host, can_run_fleet};
 use crate::harness::{
-    GOSSIPCTL, Node, Output, Running, command, is_root, start_cluster, start_cluster_on_fixed_ports, wait_all_ready,
-    wait_for, wait_for_output,
+    GOSSIPCTL, Node, Output, Running, command, is_root, present_programs, start_cluster, start_cluster_on_fixed_ports,
+    wait_all_ready, wait_for, wait_for_output,
 };
 use crate::monitoring::manager_whose_agent_says;
 use crate::released_programs::released_programs;
@@ -283,7 +283,7 @@ fn second_notifier_of_a_node_with_the_same_name_ends_the_first_one() {
 
 /// A lone notifier has sent alerts about a node and two services. Then it is restarted right after its daemon, as a package upgrade does.
 fn upgrade_repeats_no_alert_and_resolves_each(earlier: &Path) {
-    let present = Path::new(GOSSIPCTL).parent().unwrap();
+    let present = present_programs();
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     nodes[0].set_programs(earlier);
     nodes[0].terminate_and_restart();
@@ -317,7 +317,7 @@ fn upgrade_repeats_no_alert_and_resolves_each(earlier: &Path) {
 #[test]
 #[ignore = "long"]
 fn restart_of_daemon_and_notifier_repeats_no_alert_and_resolves_each() {
-    upgrade_repeats_no_alert_and_resolves_each(Path::new(GOSSIPCTL).parent().unwrap());
+    upgrade_repeats_no_alert_and_resolves_each(present_programs());
 }
 
 #[test]

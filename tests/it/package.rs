@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use testkit::packages::Packages;
 
-use crate::harness::{GOSSIPCTL, GOSSIPD, Output, command, wait_for};
+use crate::harness::{GOSSIPCTL, GOSSIPD, Output, command, present_programs, wait_for};
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs, missing_programs};
 
 /// Programs that are needed to build the package and to install it in a sandbox.
@@ -18,7 +18,7 @@ pub(crate) const CHANGED_DIRS: &[&str] = &["/etc", "/usr", "/var"];
 
 /// The package with the programs under test. It is built once for all tests.
 pub(crate) static PACKAGE: LazyLock<(Packages, PathBuf)> = LazyLock::new(|| {
-    let packages = Packages::present(Path::new(GOSSIPD).parent().unwrap(), &["gossipd"]);
+    let packages = Packages::present(present_programs(), &["gossipd"]);
     let file = packages.file("gossipd");
     (packages, file)
 });

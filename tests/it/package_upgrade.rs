@@ -9,12 +9,12 @@ use testkit::packages::{BOTH, Packages};
 use testkit::released_programs::released_programs;
 
 use crate::boot::Machine;
-use crate::harness::{GOSSIPD, wait_for};
+use crate::harness::{present_programs, wait_for};
 use crate::package::PROGRAMS;
 use crate::sandbox::can_use_namespaces;
 use crate::skip::skip;
 
-static PRESENT: LazyLock<Packages> = LazyLock::new(|| Packages::present(programs(), BOTH));
+static PRESENT: LazyLock<Packages> = LazyLock::new(|| Packages::present(present_programs(), BOTH));
 static RELEASED: LazyLock<Option<Packages>> = LazyLock::new(|| Some(Packages::released(&released_programs()?)));
 
 /// One instance of each unit that runs `gossipctl`.
@@ -47,12 +47,8 @@ tar -c $name | gzip -1 >$name.tar.gz
 sha256sum $name.tar.gz >>SHA256SUMS
 sh install.sh --packages . --version $version"#;
 
-fn programs() -> &'static Path {
-    Path::new(GOSSIPD).parent().unwrap()
-}
-
 fn can_run() -> bool {
-    if !programs().join("gossipctl-service").exists() {
+    if !present_programs().join("gossipctl-service").exists() {
         skip("needs the services agent: cargo test --workspace --test it");
         return false;
     }

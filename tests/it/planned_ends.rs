@@ -1,14 +1,13 @@
 //! A registered service ends on purpose, which triggers no alert. Or a reboot stops it, and it has to come back.
 
 use std::fs;
-use std::path::Path;
 
 use gossipd::record::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::harness::{
-    GOSSIPD, Node, Running, drain_last_endpoint, form_cluster, start_cluster, wait_for, wait_for_output,
+    Node, Running, drain_last_endpoint, form_cluster, present_programs, start_cluster, wait_for, wait_for_output,
     wait_for_status, with_fixed_port,
 };
 use crate::lost_services::{add, report, wait_for_services};
@@ -238,7 +237,7 @@ fn released_version_reads_the_file_of_outages_after_a_reboot_and_sees_clean_ends
     nodes[1].ctl(&["endpoint", "rm", "web"]).ok();
     wait_for_services(&nodes[0], "api gone");
 
-    nodes[0].set_programs(Path::new(GOSSIPD).parent().unwrap());
+    nodes[0].set_programs(present_programs());
     nodes[0].terminate_and_restart();
     wait_for("the service that is gone", || {
         report(&nodes[0]).gone.iter().any(|gone| gone.name == "api").then_some(()).ok_or_else(String::new)

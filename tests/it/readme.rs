@@ -3,14 +3,13 @@
 //! `sim/tests/it/files.rs` runs its example of the simulator, and `.ci/machines` its commands for whole machines.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use gossipd::api::DEFAULT_PORT;
 use tempfile::TempDir;
 
 use crate::dev::Dev;
-use crate::harness::{GOSSIPCTL, Output, command, wait_for};
+use crate::harness::{Output, command, present_programs, wait_for};
 use crate::sandbox::has_programs;
 
 fn readme() -> String {
@@ -75,7 +74,7 @@ impl Terminal {
     fn shell(&self, line: &str) -> Command {
         let export = self.in_full("export GOSSIPD_SOCKET=…");
         let mut shell = command("sh");
-        shell.env("PROGRAMS", Path::new(GOSSIPCTL).parent().unwrap());
+        shell.env("PROGRAMS", present_programs());
         shell.args(["-ec", &format!("PATH=$PROGRAMS:$PATH\n{export}\n{}", self.in_full(line))]);
         shell
     }

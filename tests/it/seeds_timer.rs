@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 
-use crate::harness::{GOSSIPCTL, Node, Output, command, start_cluster_on_fixed_ports, wait_for, wait_for_output};
+use crate::harness::{
+    Node, Output, command, present_programs, start_cluster_on_fixed_ports, wait_for, wait_for_output,
+};
 use crate::sandbox::has_programs;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/systemd");
@@ -26,7 +27,7 @@ impl Timer {
     /// Whether the node asks, so many minutes after the last check.
     fn asks_after(&mut self, node: &Node, minutes: u32) -> bool {
         self.minute += minutes;
-        let (dir, programs) = (self.dir.path(), Path::new(GOSSIPCTL).parent().unwrap());
+        let (dir, programs) = (self.dir.path(), present_programs());
         let path = format!("{}:{}:{}", dir.display(), programs.display(), std::env::var("PATH").unwrap());
         let mut script = command(format!("{SCRIPTS}/seeds-due"));
         script.arg(dir).env("PATH", path).env("MINUTE", self.minute.to_string()).env("GOSSIPD_SOCKET", node.socket());

@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::harness::{
-    Node, form_cluster, http, problem, start_cluster, start_cluster_on_fixed_ports, wait_all_ready,
+    Node, form_cluster, http, present_programs, problem, start_cluster, start_cluster_on_fixed_ports, wait_all_ready,
     wait_contacts_stored, wait_for, wait_for_status,
 };
 
@@ -485,17 +485,12 @@ fn gossipctl_watch_survives_restarts_and_runs_a_command_per_change() {
         format!("gossipctl --socket {} watch --format ndjson --since {}", nodes[0].socket().display(), hello.oldest);
     let first = crate::harness::Output::of(
         crate::harness::command("sh")
-            .args(["-c", &format!("PATH={}:$PATH; {since} | head -n 1", program_dir().display())]),
+            .args(["-c", &format!("PATH={}:$PATH; {since} | head -n 1", present_programs().display())]),
     );
     assert!(first.ok().starts_with("{\"type\":\"hello\""));
     let idle = Node::started("idle");
     idle.ctl(&["watch"]).fails(1, &["this node is in no cluster"]);
     idle.ctl(&["watch", "--filter", "role=worker"]).fails(2, &["expected status=VALUE"]);
-}
-
-/// The directory of the programs under test.
-fn program_dir() -> std::path::PathBuf {
-    std::path::Path::new(crate::harness::GOSSIPCTL).parent().unwrap().to_owned()
 }
 
 /// Memory of the daemon that belongs to no file, in KiB.

@@ -13,18 +13,14 @@ use serde_json::json;
 
 use crate::ca::{ca, wait_has_ca_key, wait_rotated};
 use crate::harness::{
-    GOSSIPD, Node, form_cluster, http, wait_all_ready, wait_for, wait_for_status, wait_not_listed, with_fixed_port,
+    Node, form_cluster, http, present_programs, wait_all_ready, wait_for, wait_for_status, wait_not_listed,
+    with_fixed_port,
 };
 use crate::released_programs::released_programs;
 use crate::watch::{Replica, Stream, values};
 
 /// Pause between two writes to a node.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The folder of the programs under test.
-fn present_programs() -> &'static Path {
-    Path::new(GOSSIPD).parent().unwrap()
-}
 
 fn specs(node: &Node) -> Vec<SpecEntry> {
     serde_json::from_str::<Specs>(&node.get("/v1/specs").body).unwrap().specs

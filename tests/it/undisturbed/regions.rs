@@ -9,7 +9,7 @@ use gossipd::api::{Diagnosis, FindingCode};
 
 use crate::far_apart::spread;
 use crate::fleet::{Family, Fleet, Host, can_run_fleet};
-use crate::harness::{GOSSIPD, Node, in_parallel, wait_all_ready, wait_for};
+use crate::harness::{Node, in_parallel, present_programs, wait_all_ready, wait_for};
 use crate::released_programs::released_programs;
 
 const NAMES: [&str; 3] = ["fra", "nyc", "syd"];
@@ -98,7 +98,7 @@ fn upgrade_and_downgrade(released: &Path, profile: &'static str) {
     fleet.hosts[1..].iter().for_each(|host| host.node.join(manager, "manager"));
     wait_all_ready(&fleet.nodes());
 
-    let present = Path::new(GOSSIPD).parent().unwrap();
+    let present = present_programs();
     let mut streams = fleet.watch_members();
     let steps = [present, released].into_iter().flat_map(|programs| (0..3).map(move |at| (programs, at)));
     // At the end, nodes of both versions see the killed one.
