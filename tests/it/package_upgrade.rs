@@ -160,7 +160,6 @@ fn upgrade_from_the_released_packages_keeps_a_mounted_socket_and_restarts_runnin
     let Some(released) = &*RELEASED else { return };
     let machine = boot();
     install(&machine, released);
-    machine.sh("cd /etc/gossipd && mkdir -p notify render answer").ok();
     machine.sh(SET_UP).ok();
     mount_socket(&machine);
     lose_service(&machine, "queue");
@@ -191,7 +190,6 @@ fn upgrade_from_the_released_tarball_restarts_running_units_and_uninstall_stops_
     let machine = boot();
     machine.sh("rm /usr/bin/apt-get").ok();
     install_tarball(&machine, released);
-    machine.sh("cd /etc/gossipd && mkdir -p notify render answer").ok();
     machine.sh(SET_UP).ok();
     lose_service(&machine, "queue");
 
@@ -220,7 +218,7 @@ fn command_of_the_notifier_unit_gets_the_home_folder_of_root() {
 
 #[test]
 #[ignore = "needs root and tools"]
-fn downgrade_needs_a_new_mount_of_the_socket_and_a_restart_of_the_units() {
+fn downgrade_keeps_a_mounted_socket_and_restarts_running_units() {
     if !can_run() {
         return;
     }
@@ -230,17 +228,8 @@ fn downgrade_needs_a_new_mount_of_the_socket_and_a_restart_of_the_units() {
     mount_socket(&machine);
 
     install(&machine, released);
-    wait_for("the agent", || ask_socket(&machine, "/run/gossipd-services/docker.sock"));
-    ask_socket(&machine, "/var/task.sock").unwrap_err();
-    assert_eq!(program_of(&machine, UNITS[0]), "/usr/bin/gossipctl (deleted)");
-
-    let guide = include_str!("../../docs/upgrading.md");
-    machine.sh(guide.split('`').find(|quoted| quoted.starts_with("systemctl try-restart")).unwrap()).ok();
+    wait_for("the mounted socket", || ask_socket(&machine, "/var/task.sock"));
     wait_for_units_with_the_installed_program(&machine);
-    // A new task gets a new mount.
-    machine.sh("umount /var/task.sock").ok();
-    mount_socket(&machine);
-    ask_socket(&machine, "/var/task.sock").unwrap();
 }
 
 #[test]

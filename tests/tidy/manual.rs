@@ -108,11 +108,10 @@ fn names_of_gossipd_are_spelled_in_the_table_only() {
 #[test]
 fn notes_on_earlier_versions_are_on_the_page_about_upgrading() {
     let others = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/benchmarks.md", "docs/design.md", "docs/upgrading.md"];
+    let minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().unwrap();
     for page in pages().into_iter().filter(|page| !others.contains(&name(page).as_str())) {
         let text = prose(&page);
-        let found = [" 0.1.0", " 0.2.0", " 0.3.0", " 0.4.0", " 0.5.0", " 0.6.0", " 0.7.0", " 0.8.0", " 0.9.0"]
-            .into_iter()
-            .find(|version| text.contains(version));
+        let found = (1..minor).map(|minor| format!(" 0.{minor}.0")).find(|version| text.contains(version));
         assert_eq!(found, None, "{}", name(&page));
     }
 }

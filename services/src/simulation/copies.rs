@@ -264,7 +264,7 @@ fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
         world.set_agents(1, 4);
         assert!(run("volume --slot volume.2 --stop").await.unwrap_err().contains("upgrade node1"));
         pause(3).await;
-        assert!(world.volume_findings(0)[0].0.ends_with("gossipd-services 0.9.0: node1"));
+        assert!(world.volume_findings(0)[0].0.ends_with("gossipd-services 0.10.0: node1"));
         world.set_agents(1, AGENT_NUMBER);
         let printed = run("volume --slot volume.2 --stop").await.unwrap();
         assert!(printed.contains("is given up") && printed.contains("has ended"), "{printed}");

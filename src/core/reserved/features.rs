@@ -36,7 +36,7 @@ impl Feature {
         match self {
             Self::PublishAddress => (0, [0, 0], 3),
             Self::Settings => (0, [0, 4], 4),
-            Self::Neighbour => (5, [0, 9], 8),
+            Self::Neighbour => (5, [0, 10], 8),
             Self::RenewedTables => (0, [0, 7], 0),
             Self::Readiness | Self::Claims => (0, [0, 8], 0),
         }
