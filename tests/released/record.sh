@@ -283,6 +283,11 @@ swarm service create --quiet --name site --mount type=volume,source=site,target=
   busybox /busybox sleep 10000
 # A port of its node, which the record of the task has.
 swarm service create --quiet --name direct --publish mode=host,published=8443,target=80 busybox /busybox httpd -f -p 80
+# A port that has moved to another service. The update that removes it has no image, so the old task still publishes it.
+swarm service create --quiet --name former --publish 8082:80 busybox /busybox httpd -f -p 80
+swarm service update --detach --no-resolve-image --publish-rm 80 --image 127.0.0.1:5000/absent former
+swarm service create --quiet --name taker --publish 8082:80 busybox /busybox httpd -f -p 80
+await "grep 8082 $run/state/ports.json"
 for path in /nodes /nodes/self /info /swarm /services /services/web '/services/web?insertDefaults=true' '/services?filters={"name":["web"]}' \
   /tasks '/tasks?filters={"service":{"web":true}}' '/configs?filters={"name":["greeting"]}' /configs/greeting /networks/front \
   /networks/inner /networks/sealed /services/store /services/batch '/services?status=true&filters={"name":["batch"]}' \
@@ -353,6 +358,27 @@ rm $large
 cat $run/*/watch $run/slow $run/snapshot >$run/lines
 jq -c '[.type, .topic, .cause, .reason, .old == null, ((.new // .value // {}) | .status, .state, .field,
   (.labels["gossipd.task"]? // "{}" | fromjson | .state))]' $run/lines | paste - $run/lines | sort -s -u -t $'\t' -k 1,1 | cut -f 2- >watch.ndjson
+
+# ---- a node whose interface has got another address ------------------------------------------------------------------
+ip link add moving up type veth peer name moving-peer
+ip link set moving-peer up
+on_address() {
+  ip address flush moving
+  ip address add "$1/24" dev moving
+  gossipd run --config /dev/null --state-dir $run/8/state --socket $run/8/socket --hostname swarm8 2>>$run/8/log &
+  pid[8]=$!
+  await "get 8 /v1/self"
+}
+mkdir $run/8
+on_address 10.77.0.1
+ctl 8 init --advertise-addr moving --cert-expiry 175200h
+kill "${pid[8]}"
+wait "${pid[8]}"
+on_address 10.77.0.2
+await "grep former_addresses $run/8/state/cluster.json"
+kill "${pid[8]}"
+wait "${pid[8]}"
+store 8 state/moved
 
 # ---- a second cluster: a founder, volumes on two machines, autolock --------------------------------------------------
 cd group

@@ -31,7 +31,7 @@ use crate::model::net::PublishedPort;
 use crate::model::protocol::Rules;
 use crate::model::service::Mode;
 
-/// In the state directory. It exists only after a takeover. gossipd 0.9.0 ignores it.
+/// In the state directory. It exists only after a takeover.
 const FILE: &str = "ports.json";
 
 /// For each port, the ids of the services whose tasks with the mode `ingress` get none of its connections on this node.
@@ -207,6 +207,15 @@ mod tests {
     use gossipd::record::network::Protocol;
 
     use super::*;
+
+    #[test]
+    fn takeover_of_a_released_version_is_read() {
+        let versions = testkit::released::recorded::versions();
+        for version in versions.iter().filter(|version| !testkit::released::recorded::is_before(version, "0.10.0")) {
+            let takeovers = read(&version.join("agent").join(FILE)).unwrap();
+            assert_eq!(Vec::from_iter(takeovers.ingress.iter().map(|(port, _)| *port)), [(Protocol::Tcp, 8082)]);
+        }
+    }
 
     #[test]
     fn file_keeps_its_format_and_a_damaged_file_is_no_takeover() {

@@ -985,6 +985,15 @@ mod tests {
     }
 
     #[test]
+    fn former_address_of_a_released_version_is_read() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0.10.0/state/moved/cluster.json");
+        let stored: StoredCluster = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+        let address = |last| [InterfaceAddr { name: "moving".to_owned(), ip: [10, 77, 0, last].into() }];
+        assert_eq!(stored.interfaces, address(2));
+        assert_eq!(stored.former_addresses, address(1));
+    }
+
+    #[test]
     fn node_id_is_stable_and_generations_only_grow() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
