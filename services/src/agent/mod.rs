@@ -121,8 +121,6 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     let Some(engine) = engine_socket(&args) else {
         return run_mesh_only(Client::connect(socket).await?, tables, args).await;
     };
-    // Before the mesh leads queries to the new address.
-    names_link::upgrade();
     let tasks = TaskSocket::inherited(&engine);
     let mut docker = Docker::new(engine);
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());

@@ -189,12 +189,6 @@ impl Change {
             cut: None,
         }
     }
-
-    /// The write of a service. Beside outdated agents, a reader may start apart from its writer, so its spec has to
-    /// [let it stay](Rules::let_readers_stay).
-    pub(crate) fn of_service(now_ms: u64, has_outdated_agents: bool) -> Self {
-        Self { rules: if has_outdated_agents { Rules::V4 } else { Rules::LATEST } as u16, ..Self::new(now_ms) }
-    }
 }
 
 /// All documents, built from the updates of a subscription.

@@ -282,18 +282,8 @@ impl Tables {
         self.turn(me) == Some(0)
     }
 
-    /// The host names of the members whose agents are from before the neighbouring version. Agents of the neighbouring version plan by the
-    /// rules of such a member, also while it is down.
-    pub(crate) fn outdated_agents(&self) -> Vec<String> {
-        self.nodes_before(Rules::NEIGHBOUR)
-    }
-
-    /// The host names of nodes whose tasks reach those of all networks, as their agents are from before [`Rules::V3`].
-    pub(crate) fn open_nodes(&self) -> Vec<String> {
-        self.nodes_before(Rules::V3)
-    }
-
     /// The host names of nodes whose agents do not know these rules.
+    #[allow(dead_code, reason = "rules that are newer than the neighbouring version wait for these nodes")]
     pub(crate) fn nodes_before(&self, rules: Rules) -> Vec<String> {
         let present = self.members.iter().filter(|member| member.status != Status::Left);
         let open = present.filter(|member| member.services_agent.is_some_and(|agent| Rules::of(agent) < rules));
@@ -357,11 +347,7 @@ impl Tables {
     }
 
     fn resolve<'a>(&self, document: &'a Document) -> (Cow<'a, ServiceSpec>, Option<BTreeSet<NodeId>>) {
-        match sharing::resolve(&self.volumes.machines, &document.id, &document.spec, Version::of(document)) {
-            // To the other agents, a shared volume has a home then. They would not expect a task on another node.
-            (_, Some(_)) if !self.outdated_agents().is_empty() => (Cow::Borrowed(&document.spec), None),
-            resolved => resolved,
-        }
+        sharing::resolve(&self.volumes.machines, &document.id, &document.spec, Version::of(document))
     }
 
     /// The endpoints with which nodes claim their subnets.
@@ -527,7 +513,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agent_from_before_the_neighbour_is_outdated_until_its_node_has_left() {
+    fn agent_with_earlier_rules_counts_until_its_node_has_left() {
         let id = |n: u8| NodeId::from_bytes([n; 16]);
         let member = |n: u8, status: &str, agent: Option<u16>| {
             json!({ "id": id(n), "address": "10.130.0.1:7946", "status": status, "since": "", "incarnation": 0, "self": n == 1,
@@ -544,7 +530,7 @@ mod tests {
                 endpoints: Vec::new(),
                 conflicts: Vec::new(),
             });
-            tables.snapshot().outdated_agents().len()
+            tables.snapshot().nodes_before(Rules::V5).len()
         };
         for (status, agent, count) in [
             ("ready", None, 0),

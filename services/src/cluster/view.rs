@@ -120,7 +120,6 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
         unlisted,
         removed,
         informed_since_ms: 0,
-        outdated_agents: tables.outdated_agents(),
     }
 }
 

@@ -7,7 +7,6 @@
 //! lost it lead to its tasks.
 //!
 //! Users may have registers of the same form, such as the id of the node that has an address. Those of the agents have the reason [`REASON`].
-//! gossipd 0.3.0 writes none: its registers are known by naming a service that has existed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,19 +76,10 @@ impl VirtualAddresses {
         self.services.get(&address).map(String::as_str)
     }
 
-    /// The values of the registers that users or agents of gossipd 0.3.0 have written.
-    pub(crate) fn unmarked(&self) -> impl Iterator<Item = &str> {
-        self.unmarked.iter().filter_map(|address| self.services.get(address)).map(String::as_str)
-    }
-
-    /// The registers that agents have written for services that are gone, by service. `known`: ids that services have had.
-    pub(crate) fn orphans(
-        &self,
-        exists: impl Fn(&str) -> bool,
-        known: &BTreeSet<String>,
-    ) -> BTreeMap<String, Vec<String>> {
+    /// The registers that agents have written for services that are gone, by service.
+    pub(crate) fn orphans(&self, exists: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<String>> {
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
-        let own = self.all().filter(|(address, service)| !self.unmarked.contains(address) || known.contains(*service));
+        let own = self.all().filter(|(address, _)| !self.unmarked.contains(address));
         for (address, service) in own.filter(|(_, service)| !exists(service)) {
             orphans.entry(service.to_owned()).or_default().push(format!("{VIRTUAL_ADDRESSES}{address}"));
         }
@@ -134,12 +124,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn register_is_an_orphan_only_with_the_reason_of_the_agents_or_the_id_of_a_known_service() {
+    fn register_is_an_orphan_only_with_the_reason_of_the_agents() {
         let node = NodeId::from_bytes([1; 16]).to_string();
         let registers = [
             ("10.211.0.1", "gone", Some(REASON)),
             ("10.211.0.2", "runs", Some(REASON)),
-            ("10.211.0.3", "earlier", None),
             ("10.130.0.100", "swarm2", None),
             ("10.211.0.4", &node, Some("failover")),
         ];
@@ -159,7 +148,7 @@ mod tests {
             endpoints: Vec::new(),
             conflicts: Vec::new(),
         });
-        let orphans = addresses.orphans(|service| service == "runs", &["earlier".to_owned()].into());
-        assert_eq!(orphans.into_values().flatten().collect::<Vec<_>>(), ["vips/10.211.0.3", "vips/10.211.0.1"]);
+        let orphans = addresses.orphans(|service| service == "runs");
+        assert_eq!(orphans.into_values().flatten().collect::<Vec<_>>(), ["vips/10.211.0.1"]);
     }
 }

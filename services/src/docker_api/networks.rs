@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL, OPEN_OPTION, WITHOUT_EFFECT_OPTION};
+use gossipd_core::reserved::{CAN_ENCRYPT_LABEL, ENCRYPTS_LABEL, KEY_LABEL, WITHOUT_EFFECT_OPTION};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
@@ -182,15 +182,6 @@ impl Api {
             if let Some(containers) = field_mut(&mut shown, "Containers") {
                 *containers = self.containers_in(&document.id);
             }
-            let open = self.tables.snapshot().open_nodes().join(", ");
-            if !open.is_empty() {
-                if let Some(internal) = entry(&mut shown, "Internal") {
-                    *internal = false.into();
-                }
-                if let Some(option) = entry(&mut shown, "Options").and_then(|options| entry(options, OPEN_OPTION)) {
-                    *option = open.into();
-                }
-            }
             return Some(Ok(shown));
         }
         // Agents of other programs look among the networks of their own container for one that reaches the other nodes.
@@ -276,10 +267,6 @@ impl Api {
         if self.tables.snapshot().overlays.has_name(name) {
             return Err(refuse(409, format!("network with name {name} already exists")));
         }
-        let open = self.tables.snapshot().open_nodes().join(", ");
-        if field(body, "Internal") == true && !open.is_empty() {
-            return Err(refuse(501, format!("--internal needs gossipd-services 0.3.0 on all nodes: upgrade {open}")));
-        }
         if *field(body, "Ingress") == true {
             return Err(refuse(501, "--ingress is not supported: published ports need no network of their own"));
         }
@@ -287,7 +274,7 @@ impl Api {
         let unable = if is_encrypted { self.nodes_without([KEY_LABEL, CAN_ENCRYPT_LABEL], false) } else { Vec::new() };
         if !unable.is_empty() {
             let message = format!(
-                "--opt encrypted needs gossipd-services 0.3.0 and WireGuard on all nodes: install wireguard-tools, and without WireGuard in the \
+                "--opt encrypted needs WireGuard on all nodes: install wireguard-tools, and without WireGuard in the \
                  kernel wireguard-go, and restart gossipd-services on {}",
                 unable.join(", ")
             );

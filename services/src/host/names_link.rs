@@ -5,12 +5,10 @@
 //! a program listens there.
 //!
 //! The rule leads to [`ADDRESS`], which is not link-local: operators drop forwarded packets for 169.254.0.0/16, to guard the metadata service. A
-//! second rule inside the namespace leads on to [`SOCKETS`]. The agent of gossipd 0.4.0 knows only that address, so both versions use the same
-//! namespace and sockets.
+//! second rule inside the namespace leads on to [`SOCKETS`]. The firewall of an operator may admit only that second address.
 //!
 //! The namespace stays when the agent ends. The sockets [stay for a moment](super::socket_keeper), so queries wait for the next agent.
-//! Then the kernel refuses queries at once, and Docker asks the next server of the container. The rule is
-//! in the table that the agent of gossipd 0.3.0 replaces, as that agent listens on the bridge itself.
+//! Then the kernel refuses queries at once, and Docker asks the next server of the container.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -42,11 +40,7 @@ pub(crate) fn keeper() -> &'static Path {
 
 /// Whether the way to the namespace is whole. The route is the last step of [`create`], and goes with the link.
 pub(crate) fn exists() -> bool {
-    has_route(ADDRESS)
-}
-
-fn has_route(address: Ipv4Addr) -> bool {
-    routes::destinations(LINK).contains(&address)
+    routes::destinations(LINK).contains(&ADDRESS)
 }
 
 /// Creates the namespace and its link, in the place of what is left of them.
@@ -74,13 +68,6 @@ fn add_address() -> Result<()> {
         format!("chain query {{ type nat hook prerouting priority -100; ip daddr {ADDRESS} dnat to {SOCKETS}; }}");
     run_inside(["nft", "-f", "-"], &format!("flush ruleset\ntable ip names {{ {chain}; }}\n"))?;
     batch("ip", &[format!("route replace {ADDRESS} dev {LINK}")])
-}
-
-/// Completes a namespace of gossipd 0.4.0, without an interruption. If that fails, [`exists`] stays false.
-pub(crate) fn upgrade() {
-    if has_route(SOCKETS) && !exists() {
-        let _ = add_address();
-    }
 }
 
 /// Removes the link and the namespace. Returns what was there.

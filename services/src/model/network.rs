@@ -37,13 +37,6 @@ pub(crate) struct NetworkSpec {
     merged: Vec<String>,
 }
 
-impl NetworkSpec {
-    /// Whether several networks have become this network.
-    pub(crate) const fn is_merged(&self) -> bool {
-        !self.merged.is_empty()
-    }
-}
-
 impl Spec for NetworkSpec {
     const MERGES: bool = true;
 

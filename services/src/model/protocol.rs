@@ -23,8 +23,6 @@ pub(crate) enum Rules {
 impl Rules {
     /// The rules by which this agent writes specs.
     pub(crate) const LATEST: Self = Self::V5;
-    /// The rules of the version before this one.
-    pub(crate) const NEIGHBOUR: Self = Self::V5;
 
     /// The rules with this number. Those of a later version are not known here.
     pub(crate) const fn of(number: u16) -> Self {

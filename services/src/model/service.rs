@@ -346,7 +346,7 @@ impl Spec for ServiceSpec {
             stable_run_ms: Some(milliseconds(path(template, "RestartPolicy.Window"), 0)).filter(|window| *window > 0),
             placement: Placement::parse(field(template, "Placement")),
             reserved: parse_reservations(path(template, "Resources.Reservations")),
-            agent_min: fields::agent_min(content).max(template::agent_min(content)),
+            agent_min: fields::agent_min(content),
             problem: None,
         };
         Self { problem: spec.check(content).err(), ..spec }

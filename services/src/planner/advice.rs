@@ -5,7 +5,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::record::NodeId;
-use gossipd_core::reserved::Feature;
 
 use super::homes::remarks::{Remark, SlotRemark};
 use super::homes::{Cause, Place, Unread, Wait};
@@ -276,10 +275,6 @@ impl Advice<'_> {
                 )
             }
             Wait::Reader { writer, volume, label, why } => self.of_reader(writer, volume, label, *why),
-            Wait::Upgrade(nodes) => problem(
-                "waits for a home, as the services agent of a member is too old".to_owned(),
-                upgrade_remedy(nodes),
-            ),
         }
     }
 
@@ -379,26 +374,6 @@ pub(crate) fn of_own_volume(machines: &Machines, (node, volume): &Place, other: 
         "service {other} has volume {volume} on {name}, which the constraints exclude: the new service gets an empty volume of that name on another node"
     );
     printable(&text, CHARS_MAX)
-}
-
-/// What ends the wait for outdated agents.
-fn upgrade_remedy(nodes: &[String]) -> String {
-    format!(
-        "upgrade {} to {}, or remove a machine that is gone with 'gossipctl node rm {}'",
-        nodes.join(", "),
-        Feature::Neighbour.release(),
-        if let [node] = nodes { node } else { NODE }
-    )
-}
-
-/// The finding about [outdated agents](super::homes::Storage::outdated_agents), if there are any.
-pub(crate) fn of_outdated_agents(nodes: &[String]) -> Option<Problem> {
-    let what = format!(
-        "tasks that write volumes get no new homes, and nodes of other versions may start them on a wrong copy, until these nodes have gossipd-services {}: {}",
-        Feature::Neighbour.release(),
-        nodes.join(", ")
-    );
-    (!nodes.is_empty()).then(|| problem(what, upgrade_remedy(nodes)))
 }
 
 /// The moves that were interrupted shortly before their decision.

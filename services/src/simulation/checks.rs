@@ -25,10 +25,7 @@ impl World {
     /// The findings about writes that have met, and their remedies.
     pub(super) fn conflicts(&self, machine: usize) -> Vec<(String, String)> {
         let reports = self.machines[machine].gossipd.reports.iter();
-        reports
-            .filter(|(name, _)| matches!(Kind::of(name), Some(Kind::Conflicts | Kind::Open)))
-            .map(|(_, report)| report.clone())
-            .collect()
+        reports.filter(|(name, _)| Kind::of(name) == Some(Kind::Conflicts)).map(|(_, report)| report.clone()).collect()
     }
 
     /// Rule 3.

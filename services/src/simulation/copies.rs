@@ -13,7 +13,8 @@ use super::meetings::holds;
 use super::operator::{Operator, spec};
 use super::story::tell;
 use super::{MACHINES, Shared};
-use crate::model::protocol::AGENT_NUMBER;
+use crate::cluster::documents::Change;
+use crate::model::protocol::Rules;
 use crate::model::volumes::state::OnDisk;
 
 /// A service with these volumes. It only reads those that end with `:ro`.
@@ -84,6 +85,7 @@ impl Shared {
         self.run_command(0, &line).await.unwrap()
     }
 
+    #[allow(dead_code, reason = "for stories beside agents of the neighbouring version")]
     pub(super) fn set_agents(&self, machine: usize, number: u16) {
         for other in &mut self.lock().machines {
             other.gossipd.change_member(machine, |member| member.services_agent = Some(number));
@@ -243,7 +245,7 @@ fn member_whose_copy_was_given_up_waits_for_a_node_without_the_files_of_its_neig
 
 #[test]
 #[ignore = "long"]
-fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
+fn use_is_refused_for_a_running_task_and_an_unclear_slot() {
     holds(async |world, first, _| {
         world.start(&first, &spec("volume", 1, 2)).await;
         let free = (0..MACHINES).find(|machine| !world.running("volume").contains(machine)).unwrap();
@@ -261,42 +263,10 @@ fn use_is_refused_for_a_running_task_an_unclear_slot_and_earlier_agents() {
             let refusal = run(rest).await.unwrap_err();
             assert!(refusal.contains(words), "{rest}: {refusal}");
         }
-        world.set_agents(1, 4);
-        assert!(run("volume --slot volume.2 --stop").await.unwrap_err().contains("upgrade node1"));
-        pause(3).await;
-        assert!(world.volume_findings(0)[0].0.ends_with("gossipd-services 0.10.0: node1"));
-        world.set_agents(1, AGENT_NUMBER);
         let printed = run("volume --slot volume.2 --stop").await.unwrap();
         assert!(printed.contains("is given up") && printed.contains("has ended"), "{printed}");
         world.assert_no_finding().await;
     });
-}
-
-#[test]
-#[ignore = "long"]
-fn beside_an_outdated_agent_only_slots_with_homes_start_until_its_upgrade_or_removal() {
-    for is_removed in [false, true] {
-        tell([3, 1], async |world, first| {
-            first.deploy(&on(0, spec("volume", 1, 1))).await.unwrap();
-            world.place("volume").await;
-            world.set_agents(2, 4);
-            world.begin(2, Fault::PowerCut);
-            world.crash(0, "volume");
-            first.deploy(&service("new", 1, &["other"])).await.unwrap();
-            pause(15).await;
-            assert_eq!((world.running("volume"), world.running("new")), (vec![0], Vec::new()));
-            let (_, remedy) = world.finding_with(0, "get no new homes").unwrap();
-            assert!(remedy.starts_with("upgrade node2") && remedy.ends_with("'gossipctl node rm node2'"), "{remedy}");
-            assert!(first.ps("new").await[0].ends_with(&remedy));
-            if is_removed {
-                world.destroy(2);
-            } else {
-                world.set_agents(2, AGENT_NUMBER);
-            }
-            world.place("new").await;
-            assert!(world.within(5, |world| world.volume_findings(0).is_empty()).await);
-        });
-    }
 }
 
 #[test]
@@ -332,10 +302,18 @@ fn readers_start_on_the_copy_of_their_writer_or_wait() {
 #[ignore = "long"]
 fn reader_from_before_the_upgrade_stays_on_its_node_with_a_finding_until_its_update() {
     holds(async |world, first, _| {
-        world.set_agents(0, 4);
         let mut web = service("web", 2, &["volume:ro"]);
-        world.start(&first, &web).await;
-        world.set_agents(0, AGENT_NUMBER);
+        first.deploy(&service("web", 0, &["volume:ro"])).await.unwrap();
+        let writes = &first.api.writes;
+        let stored = writes.service("web").unwrap();
+        let content = with(Value::clone(&stored.content), ["Mode", "Replicated"], json!({ "Replicas": 2 }));
+        let change = Change { rules: Rules::V4 as u16, ..Change::new(1) };
+        let services = writes.tables.snapshot().services.only("web");
+        services
+            .write(&writes.writer().await.unwrap(), ("web", &stored.id), (&content, stored.index), change)
+            .await
+            .unwrap();
+        pause(10).await;
         let (before, home) = (world.running("web"), world.start(&first, &spec("volume", 1, 1)).await);
         let apart = before.iter().copied().find(|machine| *machine != home).unwrap();
         pause(20).await;

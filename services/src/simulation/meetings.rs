@@ -15,7 +15,6 @@ use super::{MACHINES, Shape, Shared, run};
 use crate::cluster::documents::writer_name;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::net::Pool;
-use crate::model::protocol::AGENT_NUMBER;
 use crate::model::task::State;
 
 /// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
@@ -327,38 +326,6 @@ fn finding_about_a_network_that_is_gone_ends_when_the_stack_is_deployed_again() 
         first.deploy(&inner).await.unwrap();
         world.calm().await;
         assert_eq!(world.lock().conflicts(0), []);
-    });
-}
-
-#[test]
-#[ignore = "long"]
-fn earlier_agent_that_ends_a_protection_is_a_finding_until_its_upgrade() {
-    holds(async |world, first, last| {
-        let findings_with = async |agent| {
-            for machine in &mut world.lock().machines {
-                machine.gossipd.change_member(1, |member| member.services_agent = Some(agent));
-            }
-            sleep(Duration::from_secs(10)).await;
-            let of_agents = |(what, _): &(String, String)| what.starts_with("service inner may be open on node1");
-            let findings = [0, 2].map(|machine| world.lock().conflicts(machine));
-            findings.into_iter().flatten().filter(of_agents).map(|(_, remedy)| remedy).collect::<Vec<_>>()
-        };
-        let (upgrade, none) = (["upgrade gossipd and gossipd-services on node1"; 2], [""; 0]);
-        first.create_network(true).await.unwrap();
-        first.deploy(&spec("web", 1, 1)).await.unwrap();
-        assert_eq!(findings_with(2).await, none, "no service has a protection");
-        assert_eq!(findings_with(AGENT_NUMBER).await, none);
-        let inner = spec("inner", 1, 1);
-        first.deploy(&inner).await.unwrap();
-        assert_eq!(findings_with(2).await, upgrade);
-        assert_eq!(findings_with(3).await, none, "the service has its network and its address");
-        assert_eq!(findings_with(AGENT_NUMBER).await, none);
-        first.remove("inner").await.unwrap();
-        world.calm().await;
-        let (removed, created) = world.apart(async { tokio::join!(first.remove_network(), last.deploy(&inner)) }).await;
-        assert_eq!((removed, created), (Ok(()), Ok(())));
-        assert_eq!(findings_with(3).await, upgrade);
-        assert_eq!(findings_with(AGENT_NUMBER).await, none);
     });
 }
 

@@ -1,9 +1,9 @@
-//! Findings that all nodes report: about writes that have met, protections that an earlier version ends, and agents that do not answer.
+//! Findings that all nodes report: about writes that have met, and agents that do not answer.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use gossipd::api::{Member, PUBLISH_ADDRESS_LABEL};
+use gossipd::api::Member;
 use gossipd::record::Status;
 use gossipd::record::network::{PORTS_MAX, PublishMode};
 use tokio::time::sleep;
@@ -14,14 +14,13 @@ use crate::cluster::report::Reporter;
 use crate::cluster::{SharedTables, Tables};
 use crate::model::document::Document;
 use crate::model::problem::{Kind, Problem};
-use crate::model::protocol::Rules;
 
 /// Interval of looking.
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Reports what two looks in a row have found, until the future is dropped: the registers of one write arrive one by one.
 pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infallible {
-    let (mut reporter, mut found) = (Reporter::new(&[Kind::Open, Kind::Conflicts]), Vec::new());
+    let (mut reporter, mut found) = (Reporter::new(&[Kind::Conflicts]), Vec::new());
     loop {
         sleep(INTERVAL).await;
         let present = findings(&tables.snapshot());
@@ -37,7 +36,7 @@ pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let ports = ports.chain(tables.shadowed_ports().into_iter().map(|lost| of_shadowed_port(&lost)));
     let networks = tables.services.all().filter_map(|service| of_network(tables, service));
     let files = tables.services.all().filter_map(|service| of_file(tables, service));
-    let agents = of_earlier_agents(tables).into_iter().chain(of_silent_agents(tables)).chain(of_full_disks(tables));
+    let agents = of_silent_agents(tables).into_iter().chain(of_full_disks(tables));
     agents
         .chain(tables.services.all().filter_map(|service| of_spec(service)))
         .chain(tables.services.all().filter_map(|service| of_port_count(service)))
@@ -192,33 +191,6 @@ fn of_file(tables: &Tables, service: &Document) -> Option<Problem> {
         Some(Problem::new(Kind::Conflicts,
             format!("service {name} uses the {kind} {file}, which was {fate}; no new task can start"),
             format!("on a manager: {create}docker service update --{kind}-rm {file} --{kind}-add {file} {name}, with its former target and mode"),
-        ))
-    })
-}
-
-/// Agents of 0.2.0 know no protection. Agents of 0.3.0 need the virtual address, and each network as it was created.
-fn of_earlier_agents(tables: &Tables) -> Option<Problem> {
-    let has_protection = |service: &Document| {
-        let is_protected = |network| tables.protections(network) != Default::default();
-        service.spec.membership.networks().any(is_protected)
-    };
-    let is_damaged = |service: &Document| {
-        let is_merged = |network| tables.overlays.find(network).is_none_or(|overlay| overlay.spec.is_merged());
-        tables.services_without_address().any(|document| document.id == service.id)
-            || service.spec.membership.networks().any(is_merged)
-    };
-    [Rules::V3, Rules::V4].into_iter().find_map(|rules| {
-        let nodes = Some(tables.nodes_before(rules)).filter(|nodes| !nodes.is_empty())?.join(", ");
-        let service = tables.services.all().find(|service| match rules {
-            Rules::V4 => has_protection(service) && is_damaged(service),
-            _ => has_protection(service) || service.spec.labels.contains_key(PUBLISH_ADDRESS_LABEL),
-        })?;
-        Some(Problem::new(Kind::Open,
-            format!(
-                "service {} may be open on {nodes}: an earlier services agent does not keep its networks internal and encrypted, or its ports restricted",
-                service.name
-            ),
-            format!("upgrade gossipd and gossipd-services on {nodes}"),
         ))
     })
 }

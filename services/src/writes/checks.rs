@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use gossipd::api::{PUBLISH_ADDRESS_LABEL, check_publish_agents};
+use gossipd::api::PUBLISH_ADDRESS_LABEL;
 use gossipd::record::network::{PORTS_MAX, Protocol, PublishMode};
 use serde_json::Value;
 
@@ -134,7 +134,6 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     stored::note_chosen_ports(&mut content, &asked);
 
     let spec = ServiceSpec::parse(&content);
-    check_agents(tables, &spec, before)?;
     let present = replaced.map_or(Value::Null, |document| present_form(tables, document));
     let problem =
         spec.problem.clone().filter(|_| replaced.is_none() || spec.problem != ServiceSpec::parse(&present).problem);
@@ -203,15 +202,6 @@ fn resolve_networks(tables: &Tables, content: &mut Value, before: &ServiceSpec) 
                 format!("network {name} is no overlay network: docker network create --driver overlay {name}");
             return Err(Cause::Missing.refuse(message));
         }
-    }
-    Ok(())
-}
-
-/// Refuses what the agent of some node would ignore.
-fn check_agents(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -> Result<(), Refused> {
-    let subnets = publish_address(spec);
-    if subnets.is_some() && subnets != publish_address(before) {
-        check_publish_agents(tables.members.iter()).map_err(|message| Cause::Unsupported.refuse(message))?;
     }
     Ok(())
 }

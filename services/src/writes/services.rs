@@ -65,7 +65,12 @@ impl Writes {
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
         let mut free = self.free_addresses(&id, &spec)?.into_iter().peekable();
-        let draft = self.tables.snapshot().services.draft(&writer, (&spec.name, &id), (&content, 0), self.change())?;
+        let draft = self.tables.snapshot().services.draft(
+            &writer,
+            (&spec.name, &id),
+            (&content, 0),
+            Change::new(now_unix_ms()),
+        )?;
         if let Some(login) = login {
             self.write_login(&writer, &id, login).await?;
         }
@@ -136,7 +141,7 @@ impl Writes {
             is_rollback: true,
             previous: Previous::Failed,
             is_separated: self.tables.snapshot().is_separated(failed),
-            ..self.change()
+            ..Change::new(now_unix_ms())
         };
         self.write(&writer, (&failed.name, &failed.id), (previous, failed.index), change).await
     }
@@ -198,7 +203,8 @@ impl Writes {
             _ => None,
         };
         let (cut, is_separated) = (cut.filter(|_| !spec.restart.after_success), was_separated || is_wanted);
-        let change = Change { replaces_tasks, is_retry, previous, is_rollback, is_separated, cut, ..self.change() };
+        let change =
+            Change { replaces_tasks, is_retry, previous, is_rollback, is_separated, cut, ..Change::new(now_unix_ms()) };
         self.write(writer, (&document.name, &document.id), (&content, document.index), change).await?;
         Ok(warnings)
     }
@@ -216,12 +222,8 @@ impl Writes {
         self.manager().await.map(drop)
     }
 
-    fn change(&self) -> Change {
-        Change::of_service(now_unix_ms(), !self.tables.snapshot().outdated_agents().is_empty())
-    }
-
-    /// Gives a service its virtual address, unless it has one. Also if it does not use any: to agents of 0.3.0, it means that the
-    /// networks of the service are separated.
+    /// Gives a service its virtual address, unless it has one. Also if it does not use any: all agents repair a separated
+    /// service that lacks one.
     pub(super) async fn assign_address(
         &self,
         writer: &Writer<'_>,

@@ -123,16 +123,6 @@ fn choice(machines: &Machines, (node, volume): (NodeId, &str), (service, slot): 
     Choice { node, volume: volume.to_owned(), used }.register()
 }
 
-/// Refuses a command while an agent has earlier rules.
-fn check_agents(tables: &Tables, command: &str) -> Result<()> {
-    let earlier = tables.outdated_agents().join(", ");
-    ensure!(
-        earlier.is_empty(),
-        "'volume {command}' needs gossipd-services 0.5.0 on all nodes: upgrade {earlier}, or remove those that are gone"
-    );
-    Ok(())
-}
-
 /// Where the next tasks of slots start, if these registers change that.
 fn what_follows(tables: &Tables, registers: &[(String, String)]) -> Vec<String> {
     let (before, mut after) = (ViewData::of(tables), ViewData::of(tables));

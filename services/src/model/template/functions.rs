@@ -8,9 +8,10 @@ use super::bytes;
 
 /// Where the names have the values of functions with one name as argument, such as `env "HOME"`.
 pub(super) const OF_FILES: &str = "functions";
-/// The functions that gossipd 0.3.0 knows.
-const BASIC: [&str; 6] = ["index", "join", "printf", "env", "secret", "config"];
-const OTHERS: [&str; 12] = ["and", "or", "not", "eq", "ne", "lt", "le", "gt", "ge", "len", "print", "println"];
+const NAMES: [&str; 18] = [
+    "and", "or", "not", "eq", "ne", "lt", "le", "gt", "ge", "len", "print", "println", "index", "join", "printf",
+    "env", "secret", "config",
+];
 
 /// Why `range` refuses a value.
 pub(super) const NO_RANGE: &str = "range needs labels or a number";
@@ -25,12 +26,12 @@ pub(super) fn field<'a>(mut value: &'a Value, variable: &str, fields: &[&str]) -
     Ok(value)
 }
 
-/// Checks that a function exists. Returns whether it is among [`BASIC`].
-pub(super) fn check(name: &str) -> Result<bool, String> {
-    if BASIC.contains(&name) || OTHERS.contains(&name) {
-        return Ok(BASIC.contains(&name));
+/// Checks that a function exists.
+pub(super) fn check(name: &str) -> Result<(), String> {
+    if NAMES.contains(&name) {
+        return Ok(());
     }
-    Err(format!("{name} is not supported; the functions are {}, {}", OTHERS.join(", "), BASIC.join(", ")))
+    Err(format!("{name} is not supported; the functions are {}", NAMES.join(", ")))
 }
 
 pub(super) fn is_true(value: &Value) -> bool {
@@ -109,12 +110,6 @@ pub(super) fn call(function: &str, arguments: &[Value], names: &Value) -> Result
 /// The flags, the width and the precision of a verb of `printf`.
 fn is_flag(letter: char) -> bool {
     matches!(letter, '-' | '.' | '0'..='9')
-}
-
-/// Whether a format has a precision, which gossipd 0.4.0 does not know.
-pub(super) fn has_precision(format: &str) -> bool {
-    let mut directives = format.split("%%").flat_map(|part| part.split('%').skip(1));
-    directives.any(|directive| directive.chars().take_while(|letter| is_flag(*letter)).any(|letter| letter == '.'))
 }
 
 /// Go's `printf`, with the flags `-` and `0`, a width and a precision.

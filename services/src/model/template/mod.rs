@@ -25,7 +25,6 @@ use self::expansion::expand;
 use self::functions::OF_FILES;
 use super::document::Spec as _;
 use super::json::{field, field_mut, path, path_mut};
-use super::protocol::Rules;
 use super::service::ServiceSpec;
 use super::task::TaskName;
 
@@ -170,20 +169,6 @@ pub(crate) fn check_text(text: &str) -> Result<(), String> {
         names.insert(OF_FILES.to_owned(), json!({ "env": {} }));
     }
     expand(text, &names, &mut budget).map(drop).or_else(|error| if budget.is_spent { Err(error) } else { Ok(()) })
-}
-
-/// The number of the first agent that knows all templates of a spec. 0: the agent of gossipd 0.3.0 does.
-pub(super) fn agent_min(spec: &Value) -> u16 {
-    let mut latest = 0;
-    let mut note = |text: &str, _| {
-        latest = latest.max(match syntax::parse(text) {
-            Ok(template) if template.has_precision => Rules::V5 as u16,
-            Ok(template) if template.is_basic => 0,
-            _ => Rules::V4 as u16,
-        });
-        Ok(String::new())
-    };
-    if is_used(spec) && replace_texts(spec, &mut note).is_ok() { latest } else { 0 }
 }
 
 /// The spec of one task: with its values in the place of templates.

@@ -87,10 +87,6 @@ pub(super) fn invalid(source: &str, reason: &str) -> String {
 #[derive(Debug)]
 pub(super) struct Template<'a> {
     pub(super) nodes: Vec<Node<'a>>,
-    /// The template has only what gossipd 0.3.0 knows: fields, texts, `index`, `join` and `printf`.
-    pub(super) is_basic: bool,
-    /// See [`functions::has_precision`].
-    pub(super) has_precision: bool,
     pub(super) has_loop: bool,
     /// The template may reach the values of the node: by their name, or through the dot or `$` as a whole.
     pub(super) reads_node: bool,
@@ -107,8 +103,6 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
         depth: 0,
         loops: 0,
         variables: vec!["$"],
-        is_basic: true,
-        has_precision: false,
         has_loop: false,
         reads_node: false,
         reads_labels: false,
@@ -119,8 +113,6 @@ pub(super) fn parse(text: &str) -> Result<Template<'_>, String> {
     });
     Ok(Template {
         nodes: nodes.map_err(|reason| invalid(parser.source, &reason))?,
-        is_basic: parser.is_basic,
-        has_precision: parser.has_precision,
         has_loop: parser.has_loop,
         reads_node: parser.reads_node,
         reads_labels: parser.reads_labels,
@@ -136,8 +128,6 @@ struct Parser<'a> {
     loops: u32,
     /// The variables that are declared here.
     variables: Vec<&'a str>,
-    is_basic: bool,
-    has_precision: bool,
     has_loop: bool,
     reads_node: bool,
     reads_labels: bool,
@@ -155,7 +145,7 @@ impl<'a> Parser<'a> {
             nodes.push(Node::Text(if trimmed.is_some() { before.trim_end_matches(is_space) } else { before }));
             (self.source, self.rest) = (source, trimmed.unwrap_or(action));
             if let Some(comment) = self.rest.strip_prefix("/*") {
-                (self.rest, self.is_basic) = (comment.split_once("*/").ok_or("its end */ is missing")?.1, false);
+                self.rest = comment.split_once("*/").ok_or("its end */ is missing")?.1;
                 self.end()?;
             } else if let Some(keyword) = self.keyword()? {
                 nodes.push(self.block(keyword)?);
@@ -203,7 +193,6 @@ impl<'a> Parser<'a> {
     /// Reads from the condition of a block to its end.
     fn block(&mut self, mut keyword: Keyword) -> Result<Node<'a>, String> {
         let (source, declared, mut branches) = (self.source, self.variables.len(), Vec::new());
-        self.is_basic = false;
         let (otherwise, ending) = loop {
             self.has_loop |= keyword == Keyword::Range;
             let is_loop = u32::from(keyword == Keyword::Range);
@@ -272,16 +261,13 @@ impl<'a> Parser<'a> {
     fn command(&mut self, piped: Option<Operand<'a>>) -> Result<Operand<'a>, String> {
         let function = if let Token::Word(name) = self.peek()? { self.next().map(|_| Some(name))? } else { None };
         if let Some(name) = function {
-            self.is_basic &= functions::check(name)?;
+            functions::check(name)?;
         }
         let mut arguments = Vec::new();
         while let Some(operand) = self.operand()? {
             arguments.push(operand);
         }
         arguments.extend(piped);
-        if let (Some("printf"), Some(Operand::Literal(Value::String(format)))) = (function, arguments.first()) {
-            self.has_precision |= functions::has_precision(format);
-        }
         let value = match function {
             Some(name) => Operand::Call(name, arguments),
             None if arguments.len() > 1 => return Err("only a function takes several values".to_owned()),
@@ -342,11 +328,6 @@ impl<'a> Parser<'a> {
 
     fn next(&mut self) -> Result<Token<'a>, String> {
         let (token, rest) = token(self.rest)?;
-        self.is_basic &= match &token {
-            Token::Path(path) => path.starts_with('.'),
-            Token::Literal(value) => value.is_string(),
-            _ => true,
-        };
         self.rest = rest;
         Ok(token)
     }

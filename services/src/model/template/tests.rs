@@ -33,7 +33,6 @@ fn template_gives_the_values_of_its_names() {
         ("a  {{- .Task.Slot -}}  b {{.Task.Slot}} c", "a2b 2 c"),
     ] {
         assert_eq!(expand(text, &names()).as_deref(), Ok(expected), "{text}");
-        assert!(syntax::parse(text).unwrap().is_basic, "{text}");
     }
 }
 
@@ -56,7 +55,6 @@ fn blocks_variables_and_functions_work_as_in_go() {
         ("a\n{{- /* }} */ -}}\n {{if 1 -}}\n b\n{{- end}}{{/**/}}", "ab"),
     ] {
         assert_eq!(expand(text, &names()).as_deref(), Ok(expected), "{text}");
-        assert!(!syntax::parse(text).unwrap().is_basic, "{text}");
     }
 }
 
@@ -141,13 +139,6 @@ fn secret_keeps_each_of_its_bytes_in_a_template() {
         let expanded = Names(names()).expand_files(&spec, &files, texts.into_iter());
         assert_eq!(expanded, Ok(vec![[format!("{} ", secret.len()).into_bytes(), secret].concat()]));
     }
-}
-
-#[test]
-fn spec_needs_the_first_agent_that_knows_its_templates() {
-    let needs = |text: &str| agent_min(&json!({ "TaskTemplate": { "ContainerSpec": { "Hostname": text } } }));
-    let texts = [r#"{{printf "%%.%s." .Task.ID}}"#, "{{if 1}}{{end}}", r#"{{.Task.ID | printf "%.12s"}}"#];
-    assert_eq!(texts.map(needs), [0, 4, 5]);
 }
 
 #[test]

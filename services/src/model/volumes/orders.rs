@@ -32,11 +32,9 @@ pub(crate) enum Order {
     Seal(BTreeMap<String, MoveSeal>),
     /// Target: put the data that was received into its volumes, each with the stamp of its seal.
     Commit(BTreeMap<String, Option<u64>>),
-    /// Source: end the hold, and report when no container of a move uses these volumes. Needs the agent [`RELEASE_AGENT_MIN`].
+    /// Source: end the hold, and report when no container of a move uses these volumes.
     Release(Vec<String>),
 }
-
-pub(crate) const RELEASE_AGENT_MIN: u16 = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

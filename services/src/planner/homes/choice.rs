@@ -107,11 +107,7 @@ impl<'a> Search<'a> {
 
     /// `is_first`: it is the first slot of its service.
     fn choose(&self, ledgers: &[Ledger<'a>], slot: u32, is_first: bool) -> Result<Home, Wait> {
-        let (needs, outdated) = (self.needs(ledgers, slot)?, &self.view.storage.outdated_agents);
-        // Agents of the neighbouring version plan by the rules of the oldest member. They may give the slot another copy than this agent would.
-        if !outdated.is_empty() && !ledgers.is_empty() && !needs.has_own {
-            return Err(Wait::Upgrade(outdated.clone()));
-        }
+        let needs = self.needs(ledgers, slot)?;
         let mut readings = self.readings(slot);
         let is_usable = |node: &NodeId| self.runs_on(slot, *node) || (self.takes_task)(*node);
         let keeps = |node: &NodeId| {

@@ -58,8 +58,6 @@ pub(crate) struct Storage {
     pub(crate) removed: BTreeSet<String>,
     /// Since when this node has heard the others without a pause.
     pub(crate) informed_since_ms: u64,
-    /// The host names of the members whose agents are from before the neighbouring version.
-    pub(crate) outdated_agents: Vec<String>,
 }
 
 impl Storage {
@@ -197,8 +195,6 @@ pub(crate) enum Wait {
     Reader { writer: String, volume: String, label: String, why: Unread },
     /// The slot has no home, and this [unlisted](Storage::unlisted) volume may have its data.
     Unlisted(Place),
-    /// The slot has no home, and these nodes have [outdated agents](Storage::outdated_agents).
-    Upgrade(Vec<String>),
 }
 
 /// Why a reader does not get to the copy of its writer.

@@ -122,7 +122,6 @@ impl Facts {
             "down" => node.down_since_ms = Some(0),
             "drained" => node.availability = Availability::Drain,
             "paused" => node.availability = Availability::Pause,
-            "outdated" => self.storage.outdated_agents.push(letters([&id])),
             "late" => _ = self.storage.unlisted.insert(id, ["data".to_owned()].into()),
             "silent" => node.is_worker = false,
             "removed" => _ = self.nodes.remove(&id),
@@ -193,7 +192,6 @@ fn describe(home: &Home) -> String {
         Home::Waits(Wait::Unclear(copies)) => format!("unclear {}", places(copies)),
         Home::Waits(Wait::Occupied(copies)) => format!("occupied {}", places(copies)),
         Home::Waits(Wait::Unlisted((node, _))) => format!("unlisted {}", letters([node])),
-        Home::Waits(Wait::Upgrade(nodes)) => format!("upgrade {}", nodes.concat()),
         Home::Waits(Wait::Reader { why, .. }) => match why {
             Unread::Unplaced => "unread".to_owned(),
             Unread::At(node, cause) => format!("unread on {}: {cause:?}", letters([node])),

@@ -1,6 +1,6 @@
 //! Deletes the registers that agents have written for services that are gone. One manager is enough for that; if several do it, no harm is done.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gossipd::record::NodeId;
@@ -17,8 +17,6 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 pub(super) struct Registers {
     /// Since when there are registers of services that are gone.
     orphans: BTreeMap<String, Instant>,
-    /// The services that this process has seen with a virtual address of gossipd 0.3.0, as long as they have it.
-    with_address: BTreeSet<String>,
     /// When this node has last looked for such registers.
     searched: Option<Instant>,
     /// Something has changed since then.
@@ -35,8 +33,6 @@ impl Registers {
             return;
         }
         let exists = |id: &str| tables.services.with_id(id).is_some();
-        self.with_address.retain(|service| tables.virtual_addresses.of(service).is_some());
-        self.with_address.extend(tables.virtual_addresses.unmarked().filter(|id| exists(id)).map(str::to_owned));
         if self.searched.is_some_and(|at| at.elapsed() < INTERVAL) {
             return;
         }
@@ -46,7 +42,7 @@ impl Registers {
         let may_delete = tables.decides(me) && tables.services.unreadable().next().is_none();
         let mut orphans = BTreeMap::<_, Vec<_>>::new();
         if may_delete {
-            let addresses = tables.virtual_addresses.orphans(exists, &self.with_address);
+            let addresses = tables.virtual_addresses.orphans(exists);
             let all =
                 tables.completions.orphans(exists).into_iter().chain(tables.pasts.orphans(exists)).chain(addresses);
             all.for_each(|(service, mut names)| orphans.entry(service).or_default().append(&mut names));

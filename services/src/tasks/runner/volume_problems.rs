@@ -56,8 +56,7 @@ impl VolumeProblems {
     /// What the last search has found, and what concerns no single service.
     pub(super) fn read(&mut self, storage: &Storage, now_unix_ms: u64) -> Vec<Problem> {
         self.is_unread = false;
-        let outdated = advice::of_outdated_agents(&storage.outdated_agents);
         let sealed = advice::of_seals(&storage.machines, now_unix_ms);
-        outdated.into_iter().chain(sealed).chain(self.found.iter().cloned()).collect()
+        sealed.into_iter().chain(self.found.iter().cloned()).collect()
     }
 }

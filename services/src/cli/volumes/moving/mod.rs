@@ -32,9 +32,8 @@ use crate::args::MoveArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
-use crate::model::placement::agent;
 use crate::model::volumes::move_seal::{MoveSeal, Slot};
-use crate::model::volumes::orders::{Content, Measure, Order, RELEASE_AGENT_MIN, Report};
+use crate::model::volumes::orders::{Content, Measure, Order, Report};
 
 /// How long the tasks may take to stop, beside their grace period, in seconds. A task that starts becomes healthy first.
 const STOP_WAIT_S: u64 = 300;
@@ -185,9 +184,8 @@ impl<'a, A: Agents> Move<'a, A> {
 }
 
 /// Returns when the source has let go of the old copies, so that the next command can remove them. The move is done in any case.
-async fn release(shared: &SharedTables, agents: &mut impl Agents, source @ (node, name): Node<'_>, volumes: &[String]) {
-    let knows_order = shared.snapshot().members.get(node).is_some_and(|member| agent(member) >= RELEASE_AGENT_MIN);
-    if volumes.is_empty() || !knows_order {
+async fn release(agents: &mut impl Agents, source @ (_, name): Node<'_>, volumes: &[String]) {
+    if volumes.is_empty() {
         return;
     }
     let released = timeout(RELEASE_WAIT, agents.ask(source, Order::Release(volumes.to_vec()))).await;
@@ -216,7 +214,7 @@ pub(crate) async fn run(
     // Only now: a further replica would take the old copy before it is given up.
     agents.close(plan.to);
     if given_up.is_ok() {
-        release(shared, agents, (plan.from, from), &names).await;
+        release(agents, (plan.from, from), &names).await;
     }
     agents.close(plan.from);
     given_up.with_context(|| {

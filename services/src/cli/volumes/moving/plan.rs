@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::{NodeId, Status};
 
 use crate::args::MoveArgs;
-use crate::cli::volumes::{SLOTS_MAX, check_agents, choice, is_of};
+use crate::cli::volumes::{SLOTS_MAX, choice, is_of};
 use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, Tables};
 use crate::model::service::Mode;
@@ -100,7 +100,6 @@ impl Plan {
     /// # Errors
     /// Why the move is refused, with the way out.
     pub(super) fn new(tables: &Tables, args: &MoveArgs) -> Result<(Self, Vec<Slot>)> {
-        check_agents(tables, "move")?;
         let (machines, data) = (&tables.volumes.machines, ViewData::of(tables));
         let (from, to) = (find_node(tables, &args.from)?, find_node(tables, &args.to)?);
         ensure!(from != to, "--from and --to are the same node");
