@@ -159,10 +159,8 @@ impl Node {
 
     /// Whether an RPC to a member may use a connection of an earlier RPC. A probe needs the kernel's answer to a new connection.
     pub fn may_reuse_connection(&self, id: RpcId, peer: NodeId) -> bool {
-        let is_fit =
-            |member: MemberRef<'_>| member.status == Status::Ready && member.protocol() >= Request::REUSE_PROTOCOL;
         self.core.purpose_of(id).is_some_and(|purpose| !purpose.is_probe())
-            && self.members.list().get(peer).is_some_and(is_fit)
+            && self.members.list().get(peer).is_some_and(|member| member.status == Status::Ready)
     }
 
     /// How many members have each status, this node among them.
@@ -264,7 +262,7 @@ impl Node {
 
     /// Whether the reply of `peer` to [`Node::comparison`] shows the members, spec entries and endpoints of this node.
     pub fn has_state_of(&self, peer: NodeId, reply: &Reply) -> bool {
-        let specs = self.spec.digest(self.members.list().protocol_of(peer)).to_be_bytes();
+        let specs = self.spec.digest().to_be_bytes();
         let Reply::State { members: None, specs: their_specs, endpoints } = reply else { return false };
         specs == *their_specs && Readiness::is_same(self.endpoints.digest(peer), *endpoints)
     }

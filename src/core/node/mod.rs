@@ -392,9 +392,7 @@ impl Node {
                 Reply::MemberDifferences(members.compare_members(parts.core, now, (bucket_count, &buckets), &versions))
             }
             Request::FetchMeta { owners } => Reply::Meta(members.fetch_known_metas(parts, &owners)),
-            Request::CompareSpecs { from, to, versions } => {
-                parts.spec.compare(members.list().protocol_of(peer.id), from, to, &versions)
-            }
+            Request::CompareSpecs { from, to, versions } => parts.spec.compare(from, to, &versions),
             Request::CompareSpecBuckets { digests } => parts.spec.compare_buckets(&digests),
             Request::FetchDeletions { from } => Reply::Deletions(parts.spec.deletions_from(from)),
             Request::PushSpecs { specs } => {
@@ -432,15 +430,6 @@ impl Node {
             // This node was removed, and gets the entry.
             Ok((_, Some(Reply::Removed(batch)))) => {
                 batch.into_specs().take(1).for_each(|signed| _ = self.handle_spec(now, signed, News::Old));
-            }
-            // The member has gone back to an earlier version, and its new metadata is on its way.
-            Ok((_, Some(Reply::Refused(_))))
-                if matches!(
-                    purpose,
-                    RpcPurpose::FetchDeletions(..) | RpcPurpose::CompareMembers(_) | RpcPurpose::FetchSpecs(_)
-                ) =>
-            {
-                self.handle_failed_rpc(now, purpose);
             }
             Ok((peer, Some(Reply::Refused(why)))) if !is_probe => {
                 self.core.refusal = Some((peer.id, why.chars().take(REFUSAL_CHARS_MAX).collect()));
@@ -531,7 +520,7 @@ impl Node {
             }
             (RpcPurpose::CompareSpecs(comparison), Reply::SpecBuckets { differing }) => {
                 let list = members.list();
-                if let Some(digest) = parts.spec.buckets_compared(parts.core, list, peer, comparison, differing) {
+                if let Some(digest) = parts.spec.buckets_compared(parts.core, peer, comparison, differing) {
                     parts.endpoints.state_synced(parts.core, list, now, peer, digest);
                 }
             }

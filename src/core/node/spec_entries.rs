@@ -73,7 +73,7 @@ impl Node {
     /// Sends new entries over the tree, or begins their gossip.
     pub(super) fn send_spec_broadcasts(&mut self, now: Now) {
         let Self { core, members, spec, .. } = self;
-        spec.send_broadcasts(core, members.list(), now, members.lowest_protocol(core, spec));
+        spec.send_broadcasts(core, members.list(), now, members.awaits_first_sync(core));
         if spec.gossiped() > 0 {
             members.schedule_broadcast(core, now);
         }
@@ -91,7 +91,7 @@ impl Node {
                 }
                 Received::End(Some(piece)) => {
                     let Self { core, members, spec, endpoints, .. } = self;
-                    if let Some(digest) = spec.piece_compared(core, members.list(), &piece) {
+                    if let Some(digest) = spec.piece_compared(core, &piece) {
                         endpoints.state_synced(core, members.list(), now, piece.peer, digest);
                     }
                 }
@@ -129,8 +129,11 @@ impl Node {
     /// Collects deletions that all members have.
     pub(super) fn collect_deletions(&mut self, now: Now) {
         let Self { core, members, spec, .. } = self;
-        let (lowest, others) = (members.lowest_protocol(core, spec), members.possible_members(core, spec));
-        let (outcome, forgotten) = spec.collect_deletions(lowest, &others);
+        // Until then, this node does not know all members.
+        if members.awaits_first_sync(core) {
+            return;
+        }
+        let (outcome, forgotten) = spec.collect_deletions(&members.possible_members(core, spec));
         self.specs_changed(now, outcome);
         self.forget_deletions(forgotten);
     }

@@ -143,8 +143,8 @@ impl Node {
         self.members.metas_of(&self.core, owners)
     }
 
-    fn state_digest(&self, other: NodeId) -> Digest {
-        self.members.state_digest(&self.core, &self.spec, other)
+    fn state_digest(&self) -> Digest {
+        self.members.state_digest(&self.core, &self.spec)
     }
 
     fn start_sync(&mut self, to: SocketAddr, peer: Option<NodeId>) {
@@ -163,7 +163,7 @@ impl Node {
     }
 
     fn start_comparison(&mut self, now: Now, peer: Peer, to: SocketAddr) {
-        self.spec.start_comparison(&mut self.core, self.members.list(), now, peer, to, [0; 16]);
+        self.spec.start_comparison(&mut self.core, now, peer, to, [0; 16]);
     }
 
     fn compare_specs(&self, requester: NodeId, (from, to): (u64, u64), theirs: &[SpecVersion]) -> Reply {
@@ -266,13 +266,6 @@ fn rpc_count(effects: &[Effect]) -> usize {
 
 fn datagram_count(effects: &[Effect]) -> usize {
     effects.iter().filter(|effect| matches!(effect, Effect::Send { .. })).count()
-}
-
-/// Node 1, whose peer, node 2, speaks these protocols.
-fn with_peer(protocols: Protocols) -> Harness {
-    let mut harness = Harness::new();
-    harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: Since(protocols), ..node_meta(2) })));
-    harness
 }
 
 /// A SWIM packet from node 2 to `to`.

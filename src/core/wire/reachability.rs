@@ -43,7 +43,7 @@ pub struct PeerView {
 }
 
 impl PeerView {
-    /// gossipd 0.1.0 reports any other number as a problem. Nodes announce their protocols in their metadata.
+    /// The number never changes: nodes announce their protocols in their metadata.
     pub const RPC_VERSION: u8 = 1;
 }
 

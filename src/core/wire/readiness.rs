@@ -1,7 +1,7 @@
 //! What the responder of a sync says about its own lists.
 //!
 //! A node whose lists may be incomplete replaces the first half of the digest of its endpoint tables with a mark. No message is new, so
-//! the answer costs no round trip, and nodes before 0.8.0 take it: they find a difference, and compare the tables.
+//! the answer costs no round trip.
 
 use super::rpc::Digest;
 

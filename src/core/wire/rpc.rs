@@ -263,7 +263,7 @@ pub enum Reply {
     },
     /// Answers [`Request::FetchDeletions`].
     Deletions(Deletions),
-    /// Answers [`Request::Sync`] in the place of a long list, if the requester's own entry says that it speaks protocol 4.
+    /// Answers [`Request::Sync`] in the place of a long list.
     MemberBuckets {
         /// The responder, and the requester if the responder has other metadata of it.
         members: Vec<MemberEntry>,
@@ -281,20 +281,10 @@ pub enum Reply {
 }
 
 impl Request {
-    /// The first protocol that has [`Request::FetchDeletions`].
-    pub const DELETIONS_PROTOCOL: Protocol = Protocol(4);
-
-    /// The first protocol that has [`Request::CompareMembers`].
-    pub const BUCKETS_PROTOCOL: Protocol = Protocol(4);
-
-    /// The first protocol in which further requests may follow on a connection.
-    pub const REUSE_PROTOCOL: Protocol = Protocol(5);
-
     /// Encodes the request.
     pub fn to_bytes(&self) -> Vec<u8> {
         let protocol = match self {
-            Self::FetchDeletions { .. } => Self::DELETIONS_PROTOCOL,
-            Self::CompareMembers { .. } => Self::BUCKETS_PROTOCOL,
+            Self::FetchDeletions { .. } | Self::CompareMembers { .. } => Protocol(4),
             Self::FetchSpecs { .. } => super::spec_broadcast::PROTOCOL,
             _ => Protocol::OLDEST,
         };

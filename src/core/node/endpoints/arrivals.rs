@@ -6,8 +6,8 @@
 //! | after a comparison with each attached member that is up | each member is the source of its own table |
 //! | for an attachment from the disk, when the lists are complete | `membership::completeness` has waited for them, unless the node has joined without a comparison for each network |
 //!
-//! A member that awaits the network itself, or does not hold it, says so with a listing without buckets. Nodes before 0.8.0 send no such
-//! listing, and ignore it. The network `host` is never awaited: it belongs to the lists.
+//! A member that awaits the network itself, or does not hold it, says so with a listing without buckets.
+//! The network `host` is never awaited: it belongs to the lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

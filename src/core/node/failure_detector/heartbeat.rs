@@ -45,7 +45,6 @@ use crate::node::time::{Instant, Now, times};
 use crate::node::timer_table::Alarm;
 use crate::record::NodeId;
 use crate::wire::packet::ProbeMessage;
-use crate::wire::protocol::Protocol;
 
 /// Members in a rotation, at most. Each of them keeps a timer for this node.
 const ROTATION_MAX: usize = 32;
@@ -61,10 +60,6 @@ const SORT_TURNS: usize = 8;
 const SMALL: usize = 8;
 /// Time between two searches, in periods.
 const SEARCH_PERIODS: u32 = 4;
-/// The first protocol with [`ProbeMessage::Heartbeat`].
-const PROTOCOL: Protocol = Protocol(2);
-/// The first protocol with [`ProbeMessage::MeasuredHeartbeat`].
-const MEASURED: Protocol = Protocol(3);
 
 /// A heartbeat without an ack so far.
 #[derive(Debug, Clone, Copy)]
@@ -283,12 +278,11 @@ impl Detector {
         now: Now,
         id: NodeId,
     ) -> Option<u32> {
-        let member = members.get(id).filter(|member| member.protocol() >= PROTOCOL)?;
+        let member = members.get(id)?;
         let periods = self.heartbeats.periods_until(id)?;
         let next = self.heartbeats.due + times(period(core, members), periods - 1) - now.mono;
         let next_ms = u32::try_from(next.as_millis()).unwrap_or(u32::MAX);
-        let is_told = members.has_far() && member.protocol() >= MEASURED;
-        let rtt = members.measured_rtt(id).filter(|_| is_told);
+        let rtt = members.measured_rtt(id).filter(|_| members.has_far());
         let nonce = core.next_nonce();
         let message = match rtt.map(|rtt| u16::try_from(rtt.as_millis()).unwrap_or(u16::MAX)) {
             Some(rtt_ms) => ProbeMessage::MeasuredHeartbeat { nonce, next_ms, rtt_ms },

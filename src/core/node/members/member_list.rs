@@ -204,11 +204,6 @@ impl MemberList {
         self.member_ref(self.entry(id)?)
     }
 
-    /// The latest protocol that messages to a node may have.
-    pub(in crate::node) fn protocol_of(&self, id: NodeId) -> Protocol {
-        self.get(id).map_or(Protocol::OLDEST, |member| member.protocol())
-    }
-
     /// SWIM's state of a member.
     pub(in crate::node) fn swim(&self, id: NodeId) -> Option<SwimState> {
         self.entry(id)?.swim()

@@ -1,4 +1,4 @@
-//! Which protocols members speak, from their metadata. That decides what this node may send and write, never what it accepts:
+//! Which protocols members speak, from their metadata. A new protocol restricts what this node sends and writes, never what it accepts:
 //! see `wire::protocol`.
 
 use crate::record::NodeMeta;

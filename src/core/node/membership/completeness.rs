@@ -31,7 +31,6 @@ use crate::node::parts::Parts;
 use crate::node::time::{Instant, Now};
 use crate::node::timer_table::Alarm;
 use crate::record::{NodeId, Version};
-use crate::reserved::{Feature, Programs};
 use crate::wire::endpoint_delta::Scope;
 use crate::wire::readiness::Readiness;
 use crate::wire::signed_meta::SignedMeta;
@@ -100,7 +99,7 @@ impl Members {
         }
         for (peer, readiness) in synced {
             self.completeness.compared.insert(peer);
-            if self.vouches(parts, peer, readiness) {
+            if self.vouches(peer, readiness) {
                 let Completeness { vouched, presumed, .. } = &mut self.completeness;
                 let scopes = if readiness == Readiness::New { presumed } else { vouched };
                 scopes.extend(parts.endpoints.store().scopes_with(peer));
@@ -138,19 +137,12 @@ impl Members {
         self.list.swim(id).is_some_and(|swim| !(self.completeness.has_given_up && is_known_only(&swim.identity)))
     }
 
-    fn vouches(&self, parts: &Parts<'_>, peer: NodeId, readiness: Readiness) -> bool {
+    fn vouches(&self, peer: NodeId, readiness: Readiness) -> bool {
         let meta = self.list.get(peer).and_then(|member| member.meta);
         match readiness {
             Readiness::Waiting => false,
             Readiness::New => self.known.is_empty(),
-            Readiness::Complete if meta.is_some_and(|meta| self.is_newcomer(peer, meta.started_generation)) => false,
-            Readiness::Complete if meta.is_some_and(|meta| !Programs::of(meta).lack(Feature::Readiness)) => true,
-            // Its version does not tell. It is believed if it had something of each member.
-            Readiness::Complete => self.awaited(parts).all(|id| {
-                let is_up = self.list.swim(id).is_some_and(|swim| swim.is_active());
-                let has_attachments = parts.endpoints.store().version(Scope::Attachments, id) != Version::NONE;
-                self.is_heard_of(id) && (has_attachments || !is_up)
-            }),
+            Readiness::Complete => meta.is_some_and(|meta| !self.is_newcomer(peer, meta.started_generation)),
         }
     }
 

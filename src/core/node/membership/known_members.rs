@@ -89,10 +89,15 @@ impl Members {
         listed.chain(self.not_heard_of(core, spec).map(KnownMember::id)).collect()
     }
 
+    /// Whether this node knows of other members, and has not synced with any.
+    pub(in crate::node) fn awaits_first_sync(&self, core: &Context) -> bool {
+        !core.phase.has_synced() && !self.sync.contacts().is_empty()
+    }
+
     /// The latest protocol that all members know which have not left, also those that are down: data that all nodes store may
     /// have it. Before this node has synced with the others, it is the oldest one.
     pub(in crate::node) fn lowest_protocol(&self, core: &Context, spec: &Spec) -> Protocol {
-        if !core.phase.has_synced() && !self.sync.contacts().is_empty() {
+        if self.awaits_first_sync(core) {
             return Protocol::OLDEST;
         }
         let listed = self.list.iter().filter(|member| member.status != Status::Left);

@@ -34,14 +34,11 @@ use crate::node::time::{Instant, Now};
 use crate::record::spec::Slot;
 use crate::record::{Details, NodeId, NodeMeta, Status, Version};
 use crate::wire::packet::{META_NOTICE_BYTES_MAX, SECTION_HEADER_BYTES, Section, Writer};
-use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Liveness, MEMBERS_MAX};
 use crate::wire::signed_meta::{Head, SignedMeta};
 
 /// Nodes whose metadata is asked for after one datagram with reminders, at most. A sync brings many at a lower cost.
 const ASKED_AT_ONCE: usize = 2;
-/// The first protocol that has reminders of metadata.
-const REMINDERS_PROTOCOL: Protocol = Protocol(4);
 
 impl Members {
     /// The date for this node's metadata, in seconds since the Unix epoch. If the clock is behind, the date comes from
@@ -361,7 +358,7 @@ impl Members {
             return;
         }
         // For a far member, the question after a reminder would take long.
-        let takes_reminders = self.list.protocol_of(to) >= REMINDERS_PROTOCOL && self.list.trip(to).is_zero();
+        let takes_reminders = self.list.trip(to).is_zero();
         let (mut whole, mut reminders) = (Vec::new(), Vec::new());
         let mut room = writer.room().saturating_sub(3 * SECTION_HEADER_BYTES);
         for owner in self.metas.next() {

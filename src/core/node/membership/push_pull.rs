@@ -1,7 +1,7 @@
 //! Push-pull: full-state sync over TLS, for joining, for periodic comparison, and after a partition.
 //!
 //! The requester sends its own entry and a digest of what it knows. If the digests differ, the responder sends all
-//! members if they are few, or if the requester is of an earlier protocol. Otherwise it sends the digests of its `buckets`. The requester merges
+//! members if they are few. Otherwise it sends the digests of its `buckets`. The requester merges
 //! what it lacks, and pushes back what the responder lacks (`list_merge`). So both nodes know the same afterwards, and nodes that already agree
 //! exchange a few bytes.
 //!
@@ -28,7 +28,6 @@ use crate::node::events::Peer;
 use crate::node::failure_detector::{self, Trigger};
 use crate::node::members::member::{Identity, SwimState};
 use crate::node::members::member_list::draw;
-use crate::node::members::protocols::known_to;
 use crate::node::members::stored_meta::digest_part;
 use crate::node::mutants::Mutant;
 use crate::node::parts::Parts;
@@ -40,7 +39,6 @@ use crate::record::{NodeId, Status};
 use crate::wire::DecodeError;
 use crate::wire::evidence::Evidence;
 use crate::wire::packet::{ProbeMessage, StateDigest, Writer};
-use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Digest, Liveness, MemberEntry, Reply, Request};
 use crate::wire::signed_meta::Head;
 
@@ -213,7 +211,7 @@ impl Members {
         if !parts.core.phase.has_synced() {
             return;
         }
-        let is_equal = self.state_digest(parts.core, parts.spec, sender).starts_with(&digest);
+        let is_equal = self.state_digest(parts.core, parts.spec).starts_with(&digest);
         if is_equal {
             parts.spec.digest_is_equal(sender);
             self.metas.digest_is_equal(&self.list);
@@ -239,16 +237,16 @@ impl Members {
     }
 
     pub(super) fn write_digest(&self, parts: &Parts<'_>, now: Now, to: Identity, writer: &mut Writer) {
-        let digest = self.state_digest(parts.core, parts.spec, to.id).first_chunk().copied().unwrap_or_default();
+        let digest = self.state_digest(parts.core, parts.spec).first_chunk().copied().unwrap_or_default();
         writer.digest(&StateDigest { digest, unix_s: now.unix_ms / 1_000 });
         if let Some(digest) = parts.endpoints.digest(to.id).first_chunk().filter(|digest| **digest != [0; 8]) {
             writer.endpoints_digest(*digest);
         }
     }
 
-    /// Digest of members and spec entries, to compare with `other`.
-    pub(in crate::node) fn state_digest(&self, core: &Context, spec: &Spec, other: NodeId) -> Digest {
-        self.digest(core).wrapping_add(spec.digest(self.list.protocol_of(other))).to_be_bytes()
+    /// Digest of members and spec entries.
+    pub(in crate::node) fn state_digest(&self, core: &Context, spec: &Spec) -> Digest {
+        self.digest(core).wrapping_add(spec.digest()).to_be_bytes()
     }
 
     /// Digest of all active members, this node included: generations and metadata versions.
@@ -313,8 +311,8 @@ impl Members {
     }
 
     fn sync_request(&self, core: &Context, spec: &Spec, members: Option<Digest>) -> Request {
-        // Responders do not look at it: they do not know yet which digests this node compares.
-        let specs = spec.digest(Protocol::OLDEST).to_be_bytes();
+        // Responders do not look at it: the requester compares the digests.
+        let specs = spec.digest().to_be_bytes();
         Request::Sync { sender: Box::new(self.own_entry(core)), members, specs }
     }
 
@@ -341,14 +339,14 @@ impl Members {
         addr: Option<SocketAddr>,
     ) {
         let Responder { peer, specs, endpoints } = *responder;
-        let differs = specs != parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
+        let differs = specs != parts.spec.digest().to_be_bytes();
         match addr.filter(|_| differs) {
             Some(_) if parts.core.config.has(Mutant::NoSpecSync) => parts.core.joined_with(peer),
             Some(to) => {
                 if parts.core.config.has(Mutant::EarlyJoin) {
                     parts.core.joined_with(peer);
                 }
-                parts.spec.start_comparison(parts.core, &self.list, now, peer, to, endpoints);
+                parts.spec.start_comparison(parts.core, now, peer, to, endpoints);
             }
             None => parts.endpoints.state_synced(parts.core, &self.list, now, peer, endpoints),
         }
@@ -369,7 +367,7 @@ impl Members {
             return Err(DecodeError::Invalid("requester"));
         }
         self.forgotten.heard(peer.id);
-        let (signature, protocol) = (requester.meta.signature, known_to(requester.meta.meta().ok().as_ref()));
+        let signature = requester.meta.signature;
         self.merge(parts, now, peer.id, requester, true);
         if self.lists.is_partial() {
             // The requester would take this part for the whole list.
@@ -383,9 +381,9 @@ impl Members {
         let has_other = self.list.signed_meta(peer.id).is_some_and(|known| known.signature != signature);
         let differs = has_other || digest != Some(self.digest(parts.core).to_be_bytes());
         let endpoints = self.readiness(parts, peer.id).mark(parts.endpoints.digest(peer.id));
-        let specs = parts.spec.digest(self.list.protocol_of(peer.id)).to_be_bytes();
+        let specs = parts.spec.digest().to_be_bytes();
         let is_long = self.list.len() >= if digest.is_some() { WHOLE_LIST_MAX } else { FIRST_LIST_MAX };
-        if differs && is_long && protocol >= Request::BUCKETS_PROTOCOL {
+        if differs && is_long {
             let other = self.member_entry(parts.core, now, peer.id).filter(|_| has_other);
             let members = [self.own_entry(parts.core)].into_iter().chain(other).collect();
             let salt = parts.core.rng.next_u64();

@@ -1,6 +1,6 @@
 //! Anti-entropy of spec entries: what broadcasts have missed.
 //!
-//! 1. Two nodes of protocol 2 compare digests of 64 ranges of slots (*buckets*), if there are many entries.
+//! 1. Two nodes compare digests of 64 ranges of slots (*buckets*), if there are many entries.
 //! 2. Buckets that differ are compared in pieces: each request lists the versions of one range, and each reply says how far
 //!    it has compared. So a node lists each entry once, and no message grows with the number of entries.
 //! 3. Received entries are handled some at a time. Each costs a signature verification, and datagrams wait meanwhile.
@@ -9,15 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::deletions::are_left_out;
 use super::store::StoredSpec;
 use super::{SPECS_AT_ONCE, Spec, TIMEOUT, push};
 use crate::node::context::{Context, RpcPurpose, SpecComparison};
 use crate::node::events::Peer;
-use crate::node::members::member_list::MemberList;
 use crate::node::time::Now;
 use crate::record::spec::{CaPhase, CaStep, SpecValue};
-use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Digest, Reply, Request};
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, buckets};
 
@@ -135,14 +132,13 @@ impl Spec {
     /// While received entries wait, this node asks for none: they may be the same ones. What it still lacks comes with the next
     /// comparison.
     ///
-    /// From protocol 2 on, the requester does not list deletions. It gets those that it needs: for values that it lists.
-    pub(in crate::node) fn compare(&self, requester: Protocol, from: u64, to: u64, theirs: &[SpecVersion]) -> Reply {
-        let lists_deletions = !are_left_out(requester);
+    /// The requester does not list deletions. It gets those that it needs: for values that it lists.
+    pub(in crate::node) fn compare(&self, from: u64, to: u64, theirs: &[SpecVersion]) -> Reply {
         let listed = theirs.iter().filter(|version| (from..=to).contains(&version.slot));
         let theirs: BTreeMap<_, _> = listed.map(|version| (version.slot, *version)).collect();
         let is_news = |ours: &&StoredSpec| match theirs.get(&ours.version().slot) {
             Some(theirs) => self.is_older(theirs, &ours.version()),
-            None => lists_deletions || !ours.is_deletion(),
+            None => !ours.is_deletion(),
         };
         let is_wanted = |version: &&SpecVersion| {
             self.store.by_hash(version.slot).is_none_or(|held| self.is_older(&held.version(), version))
@@ -168,7 +164,6 @@ impl Spec {
     pub(in crate::node) fn start_comparison(
         &self,
         core: &mut Context,
-        members: &MemberList,
         now: Now,
         peer: Peer,
         to: SocketAddr,
@@ -178,8 +173,8 @@ impl Spec {
             return;
         }
         let comparison = SpecComparison { to, endpoints, from: 0, buckets: u64::MAX, listed_max: LISTED_AT_ONCE };
-        if self.store.len() < BUCKETS_FROM || !are_left_out(members.protocol_of(peer.id)) {
-            _ = self.compare_next(core, members, peer, comparison);
+        if self.store.len() < BUCKETS_FROM {
+            _ = self.compare_next(core, peer, comparison);
             return;
         }
         let request = Request::CompareSpecBuckets { digests: self.store.buckets().to_vec() };
@@ -190,28 +185,20 @@ impl Spec {
     pub(in crate::node) fn buckets_compared(
         &self,
         core: &mut Context,
-        members: &MemberList,
         peer: Peer,
         comparison: SpecComparison,
         buckets: u64,
     ) -> Option<Digest> {
-        self.compare_next(core, members, peer, SpecComparison { buckets, ..comparison })
+        self.compare_next(core, peer, SpecComparison { buckets, ..comparison })
     }
 
     /// Compares the next piece. After the last one, returns the peer's endpoint digest.
-    fn compare_next(
-        &self,
-        core: &mut Context,
-        members: &MemberList,
-        peer: Peer,
-        comparison: SpecComparison,
-    ) -> Option<Digest> {
+    fn compare_next(&self, core: &mut Context, peer: Peer, comparison: SpecComparison) -> Option<Digest> {
         let Some((from, last)) = buckets::next_range(comparison.buckets, comparison.from) else {
             return Some(comparison.endpoints);
         };
         let comparison = SpecComparison { from, ..comparison };
-        let lists_deletions = !are_left_out(members.protocol_of(peer.id));
-        let listed = self.store.in_slots(from, last).filter(|held| lists_deletions || !held.is_deletion());
+        let listed = self.store.in_slots(from, last).filter(|held| !held.is_deletion());
         let versions: Vec<_> = listed.map(StoredSpec::version).take(comparison.listed_max).collect();
         let to = versions.last().filter(|_| versions.len() == comparison.listed_max).map_or(last, |last| last.slot);
         let request = Request::CompareSpecs { from, to, versions };
@@ -249,12 +236,7 @@ impl Spec {
     ///
     /// A demotion or removal can void entries in slots that were compared already. The peer may have the entries that they had
     /// replaced, so the comparison goes back to the first of these slots.
-    pub(in crate::node) fn piece_compared(
-        &mut self,
-        core: &mut Context,
-        members: &MemberList,
-        piece: &ComparedPiece,
-    ) -> Option<Digest> {
+    pub(in crate::node) fn piece_compared(&mut self, core: &mut Context, piece: &ComparedPiece) -> Option<Digest> {
         let ComparedPiece { peer, comparison, wanted, until } = piece;
         let held = wanted.iter().filter_map(|slot| self.store.by_hash(*slot)).take(SPECS_AT_ONCE);
         push(core, comparison.to, peer.id, Batch::by_signer(held.map(|held| &*held.signed)));
@@ -267,7 +249,7 @@ impl Spec {
             // The last slot, or a peer that does not go on.
             (_, None) => SpecComparison { buckets: 0, ..*comparison },
         };
-        let endpoints = self.compare_next(core, members, *peer, comparison);
+        let endpoints = self.compare_next(core, *peer, comparison);
         if endpoints.is_some() {
             self.compared_at = None;
         }

@@ -25,10 +25,9 @@ use crate::record::NodeId;
 use crate::record::spec::{SpecValue, Timestamp};
 use crate::wire::endpoint_delta::RingRange;
 use crate::wire::packet::Writer;
-use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Reply, Request};
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
-use crate::wire::spec_broadcast::{PROTOCOL, SpecBroadcast, SpecHave};
+use crate::wire::spec_broadcast::{SpecBroadcast, SpecHave};
 
 /// Certificates of the last entries that are kept. A few managers sign almost all entries.
 const CERTIFICATES_MAX: usize = 8;
@@ -151,11 +150,6 @@ fn send_all<T>(
     }
 }
 
-/// The member, if it knows the messages of this module.
-fn receiver(members: &MemberList, id: NodeId) -> Option<Identity> {
-    members.identity(id).filter(|_| members.protocol_of(id) >= PROTOCOL)
-}
-
 impl Spec {
     /// Number of entries that are still to be sent or announced.
     pub(in crate::node) fn broadcasts(&self) -> usize {
@@ -179,16 +173,16 @@ impl Spec {
         }
     }
 
-    /// Sends queued entries, as far as the budget goes. `lowest` is the latest protocol that all members know.
+    /// Sends queued entries, as far as the budget goes. A node that awaits its first sync does not know the tree, so it gossips.
     pub(in crate::node) fn send_broadcasts(
         &mut self,
         core: &mut Context,
         members: &MemberList,
         now: Now,
-        lowest: Protocol,
+        awaits_sync: bool,
     ) {
         for (slot, news, rounds) in std::mem::take(&mut self.broadcasts.news) {
-            if lowest < PROTOCOL {
+            if awaits_sync {
                 self.gossip(slot, members.active_count() + 1);
                 continue;
             }
@@ -210,7 +204,7 @@ impl Spec {
                 budget.spend(parcels.entry(to.id).or_default().add(core, held, rest));
             }
         }
-        for (to, parcel) in parcels.iter().filter_map(|(id, parcel)| Some((receiver(members, *id)?, parcel))) {
+        for (to, parcel) in parcels.iter().filter_map(|(id, parcel)| Some((members.identity(*id)?, parcel))) {
             parcel.send(core, to, usize::MAX);
         }
         if !queue.is_empty() {
@@ -269,7 +263,7 @@ impl Spec {
                 parcel.announced.push(announcement(held));
             }
         }
-        for to in suspects::choose(core, members, FANOUT).into_iter().filter_map(|to| receiver(members, to.id)) {
+        for to in suspects::choose(core, members, FANOUT).into_iter().filter_map(|to| members.identity(to.id)) {
             parcel.send(core, to, usize::MAX);
         }
     }
@@ -290,7 +284,7 @@ impl Spec {
         let wants = &mut self.broadcasts.wants;
         for (id, Wanted { by_datagram, over_tls }) in wants.take_due(core, now, |slot, at| !self.store.knows(slot, at))
         {
-            let Some(to) = receiver(members, id) else {
+            let Some(to) = members.identity(id) else {
                 wants.fetch_ended(core, now, id);
                 continue;
             };

@@ -1,15 +1,12 @@
 //! When deletions of labels and registers are collected, so that the store does not grow with everything that ever existed.
 //!
-//! A deletion has to stay until no member has the deleted value any more. Digests show that: between nodes of protocol 2,
+//! A deletion has to stay until no member has the deleted value any more. Digests show that:
 //! they leave deletions out. So a member with this node's digest has no value that was deleted here. Each node finds out
 //! for itself, in rounds:
 //! 1. The round begins with the deletions that are stored by then.
 //! 2. It ends when all listed members have sent a digest that equals this node's. Members that are down or have left count
 //!    until they leave the list.
 //! 3. The deletions are collected: only slot and time remain, in memory and on the disk.
-//!
-//! No round begins while a member speaks protocol 1 only: it compares digests of all entries, and returns collected
-//! deletions.
 //!
 //! # Values that come back
 //! A machine that was away for longer than it was listed, or that was restored from a backup, offers the deleted value
@@ -36,20 +33,12 @@ use crate::node::time::Now;
 use crate::node::timer_table::Alarm;
 use crate::record::spec::{Hlc, SpecEntry, SpecValue, Timestamp};
 use crate::record::{NodeId, Role};
-use crate::wire::protocol::Protocol;
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
 
-/// The first protocol whose digests leave deletions out.
-const PROTOCOL: Protocol = Protocol(2);
 /// Deletions that are collected without a pause.
 const COLLECTED_AT_ONCE: usize = 512;
 /// How long a worker gathers values that have come back, before it shows them to a manager.
 const GATHERING: Duration = Duration::from_millis(20);
-
-/// Whether digests to and from a member that speaks this protocol leave deletions out.
-pub(super) fn are_left_out(protocol: Protocol) -> bool {
-    protocol >= PROTOCOL
-}
 
 /// The present round.
 #[derive(Debug, Default)]
@@ -95,11 +84,8 @@ fn repeated(refused: &SpecEntry, deleted_at: Hlc, signer: NodeId) -> Option<Spec
 
 impl Spec {
     /// Collects some deletions that all `members` have, if it is time to do so. The caller passes on what has changed.
-    /// `lowest` is the latest protocol that all of them know. Also returns the slots of deletions that are forgotten.
-    pub(in crate::node) fn collect_deletions(&mut self, lowest: Protocol, members: &[NodeId]) -> (Outcome, Vec<u64>) {
-        if !are_left_out(lowest) {
-            return (Outcome::default(), Vec::new());
-        }
+    /// Also returns the slots of deletions that are forgotten.
+    pub(in crate::node) fn collect_deletions(&mut self, members: &[NodeId]) -> (Outcome, Vec<u64>) {
         let mut deletions = self.collection.next(&self.store, members);
         // A collected deletion is acknowledged at once, so the disk has to have it.
         deletions.retain(|deletion| !self.unstored.contains_key(&deletion.slot));

@@ -1,4 +1,4 @@
-//! Spec entries with their certificates, for members before protocol 5: each node sends each new entry to a dozen random members, beside
+//! Spec entries with their certificates, from a node that has not synced yet: it sends each new entry to a dozen random members, beside
 //! node metadata.
 
 use super::{SPECS_AT_ONCE, Spec, push};

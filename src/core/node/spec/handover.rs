@@ -100,10 +100,7 @@ impl Spec {
         let first = || {
             let is_due = |member: &MemberRef<'_>| {
                 let Identity { id, generation, .. } = member.swim.identity;
-                member.status == Status::Ready
-                    && member.protocol() >= Request::DELETIONS_PROTOCOL
-                    && is_manager(member)
-                    && done.get(&id) != Some(&(generation, own))
+                member.status == Status::Ready && is_manager(member) && done.get(&id) != Some(&(generation, own))
             };
             let due: Vec<_> = members.iter_active().filter(is_due).map(|member| (member.swim.identity, 0)).collect();
             due.choose(&mut core.rng).copied()

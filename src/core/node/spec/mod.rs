@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `store` | which entries are in force, and what clocks have to do with it (pure) |
 //! | `broadcast` | sends new entries over the tree, and repairs losses |
-//! | `gossip` | takes its place while a member lacks protocol 5 |
+//! | `gossip` | takes its place until this node has synced |
 //! | `anti_entropy` | comparison with another node |
 //! | `deletions` | when deletions are collected |
 //! | `handover` | how new nodes get the deletions |
@@ -37,7 +37,7 @@ pub(super) use self::anti_entropy::Received;
 use self::anti_entropy::ReceivedSpecs;
 use self::broadcast::Broadcasts;
 pub(super) use self::broadcast::News;
-use self::deletions::{Collection, are_left_out};
+use self::deletions::Collection;
 use self::handover::Handover;
 use self::replaced::Replaced;
 use self::store::{EntryChange, Outcome, SPECS_MAX, SpecStore, StoredSpec};
@@ -57,7 +57,6 @@ use crate::record::spec::{
 };
 use crate::record::{ClusterId, NodeId, RecordError, Role};
 use crate::wire::certificate::{Anchors, Certified, Credential};
-use crate::wire::protocol::Protocol;
 use crate::wire::rpc::{Reply, Request};
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
 
@@ -219,10 +218,9 @@ impl Spec {
         certified.is_ok_and(|certified| meta.decoded.as_ref().is_none_or(|meta| meta.role == certified.role))
     }
 
-    /// The digest to compare with a member that speaks `protocol`. Equal digests mean equal spec entries, from protocol 2 on
-    /// apart from deletions.
-    pub(super) fn digest(&self, protocol: Protocol) -> u128 {
-        if are_left_out(protocol) { self.store.digest_of_values() } else { self.store.digest() }
+    /// The digest to compare with a member. Equal digests mean equal spec entries, apart from deletions.
+    pub(super) const fn digest(&self) -> u128 {
+        self.store.digest_of_values()
     }
 
     /// A member has sent the same digest as this node's.

@@ -325,6 +325,7 @@ impl SpecStore {
     }
 
     /// Equal digests mean equal stored entries.
+    #[cfg(test)]
     pub(in crate::node) const fn digest(&self) -> u128 {
         self.digest
     }

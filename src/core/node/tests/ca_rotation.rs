@@ -316,7 +316,7 @@ fn member_has_the_settings_of_a_restored_manager_with_an_earlier_ca_after_it_has
     member.node.handle_command(NOW, Command::FollowRestoredManager(theirs));
     let spec = member.node.node_spec(id(3));
     assert!(spec.labels.contains_key("disk") && spec.availability.is_none(), "{spec:?}");
-    assert_eq!(member.node.spec.digest(Protocol::LATEST), manager.node.spec.digest(Protocol::LATEST));
+    assert_eq!(member.node.spec.digest(), manager.node.spec.digest());
     let is_seen = |effect: &Effect| matches!(effect, Effect::Event(Event::Spec { new, .. }) if new.is_some());
     assert!(!drain(&mut member.node).iter().any(is_seen), "the label was there all the time");
 }

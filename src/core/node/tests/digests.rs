@@ -22,7 +22,7 @@ fn digest_payload(node: &Node, message: Option<Message<Identity>>, differs: Diff
     if let Some(message) = message {
         assert!(writer.swim(&swim_packet(identity(1), message, &[])));
     }
-    let mut digest: [u8; 8] = node.state_digest(id(2))[..8].try_into().unwrap();
+    let mut digest: [u8; 8] = node.state_digest()[..8].try_into().unwrap();
     if differs.members {
         digest[0] ^= 1;
     }

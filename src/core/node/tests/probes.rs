@@ -492,26 +492,21 @@ fn pings_until(harness: &mut Harness, end_ms: u64) -> Vec<ProbeMessage> {
 }
 
 #[test]
-fn heartbeat_announces_the_next_one_to_members_that_know_heartbeats() {
-    let next_of = |protocols| {
-        let next = pings_of_node_1(&mut with_peer(protocols)).into_iter().map(|message| match message {
-            ProbeMessage::Heartbeat { next_ms, .. } => Some(Duration::from_millis(next_ms.into())),
-            _ => None,
-        });
-        next.collect::<Vec<_>>()
-    };
+fn heartbeat_announces_the_next_one() {
     let (period, late) = (Config::patient().probe_period, Duration::from_millis(5));
-    let newer = next_of(Protocol::SPOKEN);
-    assert!(!newer.is_empty());
-    assert!(newer.iter().all(|next| next.is_some_and(|next| (period - late..=period).contains(&next))), "{newer:?}");
-    let older = next_of(Protocols { oldest: 1, latest: 1 });
-    assert!(!older.is_empty());
-    assert!(older.iter().all(Option::is_none), "{older:?}");
+    let announces = |message: &ProbeMessage| match message {
+        ProbeMessage::Heartbeat { next_ms, .. } => {
+            (period - late..=period).contains(&Duration::from_millis((*next_ms).into()))
+        }
+        _ => false,
+    };
+    let pings = pings_of_node_1(&mut Harness::new());
+    assert!(!pings.is_empty() && pings.iter().all(announces), "{pings:?}");
 }
 
 #[test]
 fn heartbeat_without_an_ack_is_announced_again_for_the_same_time() {
-    let mut harness = with_peer(Protocol::SPOKEN);
+    let mut harness = Harness::new();
     let mut due = Vec::new();
     for ms in 0..400 {
         harness.node.handle_timeout(after(ms));
@@ -543,19 +538,12 @@ fn distances_told_by(harness: &mut Harness, rtt_ms: u64) -> Vec<Option<u16>> {
     told
 }
 
-/// The same for a node 2 that speaks these protocols.
-fn told_distances(protocols: Protocols, rtt_ms: u64) -> Vec<Option<u16>> {
-    distances_told_by(&mut with_peer(protocols), rtt_ms)
-}
-
 #[test]
-fn heartbeats_tell_a_far_member_its_distance_if_it_knows_that_message() {
-    let far = told_distances(Protocol::SPOKEN, 80);
+fn heartbeats_tell_a_far_member_its_distance() {
+    let far = distances_told_by(&mut Harness::new(), 80);
     assert_eq!((far.first(), far.last()), (Some(&None), Some(&Some(80))), "{far:?}");
-    let near = told_distances(Protocol::SPOKEN, 1);
+    let near = distances_told_by(&mut Harness::new(), 1);
     assert!(near.len() > 5 && near.iter().all(Option::is_none), "{near:?}");
-    let older = told_distances(Protocols { oldest: 1, latest: 2 }, 80);
-    assert!(older.len() > 5 && older.iter().all(Option::is_none), "{older:?}");
 }
 
 #[test]
@@ -618,8 +606,6 @@ fn node_with_many_probes_repeats_fewer_requests_to_its_probers() {
 #[test]
 fn member_is_told_when_its_turn_comes_before_that_turn() {
     let mut harness = Harness::with_members((3..=20).map(|n| member_entry(n, Liveness::Alive)).collect());
-    let speaks = Since(Protocol::SPOKEN);
-    harness.receive(&meta_payload(&signed_meta(2, 2, &NodeMeta { protocols: speaks, ..node_meta(2) })));
     let cycle = Config::patient().probe_period * 19;
     // The time of two or three turns.
     let next = pings_until(&mut harness, 500).into_iter().find_map(|message| match message {

@@ -66,10 +66,8 @@ fn one_difference_among_many_entries_costs_one_bucket() {
     let credential = manager_credential(2);
     let signed = sign_spec(&credential, Hlc::from_ms(NOW.unix_ms), Subject::Node(id(3)), SpecValue::Role(Role::Worker));
     let label = |n| SpecValue::Label(format!("l{n}"), Some("x".to_owned()));
-    let meta = NodeMeta { protocols: Since(Protocol::SPOKEN), ..node_meta(2) };
     let mut nodes = [Harness::new(), Harness::new()];
     for harness in &mut nodes {
-        harness.receive(&meta_payload(&signed_meta(2, 2, &meta)));
         for n in 0..6_400 {
             let entry = SpecEntry { value: label(n), ..signed.entry().unwrap() };
             harness.node.spec.store_mut().insert(StoredSpec::new(signed.clone(), entry, (credential.certified(), 0)));
@@ -80,7 +78,7 @@ fn one_difference_among_many_entries_costs_one_bucket() {
     assert!(other.node.handle_spec(NOW, missing, News::Old));
     let sizes = run_anti_entropy(one, other);
     assert!(sizes.len() == 2 && sizes.iter().sum::<usize>() < 8_000, "{sizes:?}");
-    assert_eq!(one.node.spec.digest(Protocol::LATEST), other.node.spec.digest(Protocol::LATEST));
+    assert_eq!(one.node.spec.digest(), other.node.spec.digest());
 }
 
 #[test]
@@ -95,7 +93,7 @@ fn entry_whose_successor_is_void_comes_back_before_the_comparison_ends() {
     assert!(other.node.handle_spec(NOW, active, News::Old));
     run_anti_entropy(&mut other, &mut one);
     assert_eq!(other.node.spec.store().node_spec(id(4)).availability(), Some(Availability::Drain));
-    assert_eq!(one.node.spec.digest(Protocol::OLDEST), other.node.spec.digest(Protocol::OLDEST));
+    assert_eq!(one.node.spec.store().digest(), other.node.spec.store().digest());
 }
 
 #[test]
@@ -153,7 +151,7 @@ fn anti_entropy_exchanges_spec_entries_in_both_directions() {
     }
     run_anti_entropy(&mut other, &mut one);
     assert_eq!((one.node.spec_count(), other.node.spec_count()), (600, 600));
-    assert_eq!(one.node.spec.digest(Protocol::OLDEST), other.node.spec.digest(Protocol::OLDEST));
+    assert_eq!(one.node.spec.store().digest(), other.node.spec.store().digest());
 }
 
 #[test]
@@ -168,7 +166,7 @@ fn node_with_entries_to_handle_asks_for_no_further_ones() {
         timestamp: Timestamp { at: Hlc::from_ms(NOW.unix_ms), signer: id(2) },
         ca: 0,
     };
-    let wanted = |harness: &Harness| match harness.node.spec.compare(Protocol::LATEST, 0, u64::MAX, &[offered]) {
+    let wanted = |harness: &Harness| match harness.node.spec.compare(0, u64::MAX, &[offered]) {
         Reply::SpecDifferences { wanted, until: u64::MAX, .. } => wanted,
         other => panic!("{other:?}"),
     };

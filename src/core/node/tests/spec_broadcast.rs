@@ -1,4 +1,4 @@
-//! Spec entries without their certificates, and beside members of earlier protocols.
+//! Spec entries without their certificates.
 
 use super::*;
 use crate::wire::signed_spec::Batch;
@@ -50,7 +50,7 @@ impl Harness {
 
 #[test]
 fn entry_with_an_unknown_certificate_is_fetched_and_the_next_one_is_not() {
-    let mut harness = with_peer(Protocol::SPOKEN);
+    let mut harness = Harness::new();
     let [first, second] = ["a", "b"].map(entry_of_a_stranger);
     harness.receive_broadcast(&first);
     assert!(!harness.has(&first));
@@ -64,23 +64,17 @@ fn entry_with_an_unknown_certificate_is_fetched_and_the_next_one_is_not() {
 }
 
 #[test]
-fn entry_is_sent_once_and_gossiped_again_when_a_member_has_gone_back() {
-    let mut harness = with_peer(Protocol::SPOKEN);
+fn entry_is_sent_once_without_its_certificate() {
+    let mut harness = Harness::new();
     assert_eq!(harness.copies_of_a_write(0), (0, 1));
-    let earlier = NodeMeta { protocols: Since(Protocols { oldest: 1, latest: 4 }), ..node_meta(2) };
-    harness.receive_at(after(100), &meta_payload(&signed_meta(2, 3, &earlier)));
-    let (with_certificate, without) = harness.copies_of_a_write(100);
-    assert!(with_certificate > 1 && without == 0, "{with_certificate} and {without}");
 }
 
 #[test]
-fn connections_are_reused_for_members_of_protocol_5_and_never_for_probes() {
-    for (latest, expected) in [(4, [false, false]), (5, [true, false])] {
-        let mut harness = with_peer(Protocols { oldest: 1, latest });
-        harness.node.start_sync(addr(2), Some(id(2)));
-        let sync = first_rpc(&drain(&mut harness.node)).unwrap();
-        harness.node.handle_icmp_refusal(NOW, addr(2));
-        let probe = first_rpc(&drain(&mut harness.node)).unwrap();
-        assert_eq!([sync, probe].map(|rpc| harness.node.may_reuse_connection(rpc, id(2))), expected);
-    }
+fn connections_are_reused_but_never_for_probes() {
+    let mut harness = Harness::new();
+    harness.node.start_sync(addr(2), Some(id(2)));
+    let sync = first_rpc(&drain(&mut harness.node)).unwrap();
+    harness.node.handle_icmp_refusal(NOW, addr(2));
+    let probe = first_rpc(&drain(&mut harness.node)).unwrap();
+    assert_eq!([sync, probe].map(|rpc| harness.node.may_reuse_connection(rpc, id(2))), [true, false]);
 }

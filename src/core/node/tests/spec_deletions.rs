@@ -26,8 +26,8 @@ fn receive_all(harness: &mut Harness, specs: impl IntoIterator<Item = SignedSpec
 }
 
 /// Node 1 after a deletion was made, confirmed by `confirmed`, and perhaps collected.
-fn after_round(protocols: Protocols, confirmed: &[u8]) -> Harness {
-    let mut harness = with_peer(protocols);
+fn after_round(confirmed: &[u8]) -> Harness {
+    let mut harness = Harness::new();
     receive_all(&mut harness, [register(2, 1, Some("old")), register(2, 2, None), later_entry()]);
     harness.node.collect_deletions(NOW);
     for n in confirmed {
@@ -43,13 +43,11 @@ fn value(harness: &Harness) -> Option<SpecValue> {
 
 #[test]
 fn deletion_is_collected_when_all_members_have_the_same_digest() {
-    let oldest = Protocols { oldest: 1, latest: 1 };
     let deletion = register(2, 2, None);
     let deleted = deletion.entry().unwrap().value;
-    assert_eq!(value(&after_round(Protocol::SPOKEN, &[])), Some(deleted.clone()), "node 2 is silent");
-    assert_eq!(value(&after_round(oldest, &[2])), Some(deleted), "node 2 returns what is collected");
+    assert_eq!(value(&after_round(&[])), Some(deleted), "node 2 is silent");
 
-    let mut harness = after_round(Protocol::SPOKEN, &[2]);
+    let mut harness = after_round(&[2]);
     assert_eq!((value(&harness), harness.node.spec_count()), (None, 1));
     let effects = drain(&mut harness.node);
     let at = Hlc::from_ms(NOW.unix_ms + 2);
@@ -63,7 +61,7 @@ fn deletion_is_collected_when_all_members_have_the_same_digest() {
 
 #[test]
 fn latest_entry_of_all_managers_stays_even_if_it_is_a_deletion() {
-    let mut harness = with_peer(Protocol::SPOKEN);
+    let mut harness = Harness::new();
     receive_all(&mut harness, [register(2, 2, None)]);
     for _ in 0..2 {
         harness.node.collect_deletions(NOW);
@@ -74,7 +72,7 @@ fn latest_entry_of_all_managers_stays_even_if_it_is_a_deletion() {
 
 #[test]
 fn manager_deletes_a_value_again_that_comes_back_after_its_deletion_was_collected() {
-    let mut harness = after_round(Protocol::SPOKEN, &[2]);
+    let mut harness = after_round(&[2]);
     drain(&mut harness.node);
     assert!(!harness.node.handle_spec(NOW, register(2, 1, Some("old")), News::Heard));
     let again = drain(&mut harness.node).into_iter().find_map(|effect| match effect {
@@ -84,7 +82,7 @@ fn manager_deletes_a_value_again_that_comes_back_after_its_deletion_was_collecte
     let (again, before) = (again.unwrap().entry().unwrap(), register(1, 2, None).entry().unwrap());
     assert_eq!(again, before, "the time is that of the deletion, so that later values stay");
 
-    let mut harness = after_round(Protocol::SPOKEN, &[2]);
+    let mut harness = after_round(&[2]);
     receive_all(&mut harness, [register(2, 3, Some("new"))]);
     assert!(matches!(value(&harness), Some(SpecValue::Register(_, Some(new))) if new == "new"));
     receive_all(&mut harness, [register(2, 1, Some("old")), register(1, 2, None)]);
@@ -93,7 +91,7 @@ fn manager_deletes_a_value_again_that_comes_back_after_its_deletion_was_collecte
 
 #[test]
 fn new_value_is_later_than_a_collected_deletion() {
-    let mut harness = after_round(Protocol::SPOKEN, &[2]);
+    let mut harness = after_round(&[2]);
     let early = Now { unix_ms: NOW.unix_ms - 60_000, ..NOW };
     let change = SpecChange {
         subject: Subject::Cluster,
@@ -109,7 +107,7 @@ fn new_value_is_later_than_a_collected_deletion() {
 fn comparison_sends_a_deletion_only_to_nodes_with_the_deleted_value() {
     let (old, deletion) = (register(2, 1, Some("old")), register(2, 2, None));
     let with = |specs: &[&SignedSpec]| {
-        let mut harness = with_peer(Protocol::SPOKEN);
+        let mut harness = Harness::new();
         receive_all(&mut harness, specs.iter().map(|spec| (*spec).clone()));
         harness
     };

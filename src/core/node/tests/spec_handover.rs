@@ -18,16 +18,14 @@ fn register(name: &str, ms: u64, value: Option<&str>) -> SignedSpec {
     sign_spec(&manager_credential(2), at(ms), Subject::Cluster, value)
 }
 
-/// A member that speaks all protocols up to `latest`.
-fn member(identity: Identity, role: Role, latest: u8) -> MemberEntry {
-    let protocols = Since(Protocols { oldest: 1, latest });
-    let meta = NodeMeta { role, protocols, ..node_meta(identity.id.as_bytes()[15]) };
+fn member(identity: Identity, role: Role) -> MemberEntry {
+    let meta = NodeMeta { role, ..node_meta(identity.id.as_bytes()[15]) };
     MemberEntry { meta: signed_meta_of(identity, 1, &meta), ..entry_of(identity, Liveness::Alive) }
 }
 
 /// Node 1 with that role, and with these managers as further members.
 fn with_managers(role: Role, managers: &[u8]) -> Node {
-    let members = managers.iter().map(|n| member(identity(*n), Role::Manager, 4));
+    let members = managers.iter().map(|n| member(identity(*n), Role::Manager));
     let mut node = Harness::with_members(members.collect()).node;
     node.spec.set_credential(fixture::credential(cluster(), id(1), role, NOW.unix_ms));
     node
@@ -88,27 +86,27 @@ fn worker_asks_one_manager_and_a_manager_asks_each_one_once_in_a_generation() {
     assert_eq!(fetch_all(&mut with_managers(Role::Worker, &[3, 4]), &mut source).len(), 1);
     let mut node = with_managers(Role::Manager, &[3, 4]);
     assert_eq!(fetch_all(&mut node, &mut source), [id(3), id(4)]);
-    let restarted = member(Identity { generation: identity(4).generation + 1, ..identity(4) }, Role::Manager, 4);
+    let restarted = member(Identity { generation: identity(4).generation + 1, ..identity(4) }, Role::Manager);
     node.handle_request(NOW, worker(2), &Request::PushMembers { members: vec![restarted] }.to_bytes()).unwrap();
     assert_eq!(fetch_all(&mut node, &mut source), [id(4)]);
 }
 
 #[test]
-fn workers_and_managers_of_protocol_3_are_not_asked() {
-    let members = vec![member(identity(3), Role::Worker, 4), member(identity(4), Role::Manager, 3)];
+fn workers_are_not_asked() {
+    let members = vec![member(identity(3), Role::Worker)];
     assert_eq!(next_request(&mut Harness::with_members(members).node), None);
 }
 
 #[test]
 fn request_is_repeated_after_a_failure_or_a_refusal() {
     let mut node = with_managers(Role::Worker, &[3]);
-    let refusal = Reply::Refused("protocol 4 is too new".to_owned()).to_bytes();
+    let refusal = Reply::Refused("busy".to_owned()).to_bytes();
     for outcome in [Err(RpcError::WrongPeer), Ok((manager(3), &refusal[..]))] {
         let (rpc, ..) = next_request(&mut node).unwrap();
         assert_eq!(next_request(&mut node), None, "one request at a time");
         node.handle_reply(NOW, rpc, outcome);
     }
-    assert!(next_request(&mut node).is_some() && node.core.refusal.is_none());
+    assert!(next_request(&mut node).is_some());
 }
 
 #[test]
