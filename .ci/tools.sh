@@ -147,9 +147,3 @@ install_cargo_fuzz() {
   from_debian g++ xz-utils
   from_crates cargo-fuzz@0.13.2
 }
-
-install_semver_checks() {
-  step "tools: cargo-semver-checks"
-  # It asks for optimised dependencies, whose build takes longer than all its work here.
-  from_crates cargo-semver-checks@0.51.0 --config 'profile.dev.package."*".opt-level=0'
-}

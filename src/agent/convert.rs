@@ -26,6 +26,7 @@ pub(super) fn api_attachment(
     network: NetworkId,
     attachment: &record::Attachment,
     down_since_ms: Option<u64>,
+    complete: Option<bool>,
 ) -> Attachment {
     let record::Attachment { name, vtep, mac, epoch: _ } = attachment;
     Attachment {
@@ -35,6 +36,7 @@ pub(super) fn api_attachment(
         data_path_addr: *vtep,
         mac: mac.map(|mac| mac.to_string()),
         owner_down_since: down_since_ms.map(rfc3339),
+        complete,
     }
 }
 
@@ -107,15 +109,19 @@ pub(super) fn api_conflict(conflict: &store::Conflict) -> Conflict {
     Conflict { network: *network, address: *addr, endpoints, services: services.clone() }
 }
 
-/// A change of an attachment or endpoint. The times say since when its owner is down: `was_down` before the change,
-/// `is_down` after it.
-pub(super) fn record_change(change: &RecordChange, was_down: Option<u64>, is_down: Option<u64>) -> Values {
+/// A change of an attachment or endpoint. Both pairs tell the state before and after it: since when its owner is down, and for an
+/// attachment of this node, whether the tables have come.
+pub(super) fn record_change(
+    change: &RecordChange,
+    (was_down, is_down): (Option<u64>, Option<u64>),
+    (had_tables, has_tables): (Option<bool>, Option<bool>),
+) -> Values {
     match change {
         RecordChange::Attachment { owner, network, old, new } => {
-            let value = |stored: &Option<Arc<record::Attachment>>, down| {
-                stored.as_ref().map(|attachment| Box::new(api_attachment(*owner, *network, attachment, down)))
+            let value = |stored: &Option<Arc<record::Attachment>>, down, complete| {
+                stored.as_ref().map(|attachment| Box::new(api_attachment(*owner, *network, attachment, down, complete)))
             };
-            Values::Networks { old: value(old, was_down), new: value(new, is_down) }
+            Values::Networks { old: value(old, was_down, had_tables), new: value(new, is_down, has_tables) }
         }
         RecordChange::Endpoint { name, old, new } => {
             let value = |stored: &Option<Arc<record::Endpoint>>, down| {
@@ -261,6 +267,7 @@ pub(super) fn api_spec(entry: &spec::SpecEntry) -> SpecEntry {
         version: timestamp.at.bits(),
         reason: reason.clone(),
         deadline: deadline_ms.map(rfc3339),
+        version_string: timestamp.at.bits().to_string(),
     }
 }
 
@@ -277,10 +284,11 @@ pub(super) fn object(listed: SnapshotItem, me: NodeId) -> Object {
     match listed {
         SnapshotItem::Member(member) => Object::Members { value: Box::new(streamed_member(member, me)) },
         SnapshotItem::Spec(spec) => Object::Specs { value: Box::new(api_spec(&spec)) },
-        SnapshotItem::Attachment(owner, network, attachment, down_since_ms)
-        | SnapshotItem::MarkedAttachment(owner, network, attachment, down_since_ms, _) => {
-            let value = api_attachment(owner, network, &attachment, down_since_ms);
-            Object::Networks { value: Box::new(value) }
+        SnapshotItem::Attachment(owner, network, attachment, down_since_ms) => {
+            Object::Networks { value: Box::new(api_attachment(owner, network, &attachment, down_since_ms, None)) }
+        }
+        SnapshotItem::MarkedAttachment(owner, network, own, down_since_ms, complete) => {
+            Object::Networks { value: Box::new(api_attachment(owner, network, &own, down_since_ms, Some(complete))) }
         }
         SnapshotItem::Endpoint(name, body, down_since_ms) => match body.endpoint() {
             Ok(endpoint) => Object::Endpoints { value: Box::new(api_endpoint(name, &endpoint, down_since_ms)) },

@@ -19,7 +19,6 @@ use tokio::sync::watch;
 
 use super::metrics;
 use super::mutex::lock;
-use super::own_attachment::marked;
 use crate::session::{
     Entry, Filter, History, Limits, ReadResult, ResumeError, Session, Snapshot, SnapshotItem, marked_snapshot,
 };
@@ -121,19 +120,9 @@ impl EventLog {
 
     /// Appends a change, with a higher revision than all before, and wakes the readers.
     pub(super) fn publish(&self, change: Change) {
-        self.publish_marked(change, (None, None));
-    }
-
-    /// The same. For an attachment of this node, `has_tables` tells whether the tables had come before the change, and after it.
-    pub(super) fn publish_marked(&self, change: Change, has_tables: (Option<bool>, Option<bool>)) {
         let revision = change.revision;
-        let rows = match (&change.values, has_tables) {
-            (Values::Networks { old, new }, (Some(had), Some(has))) => Some([(old.clone(), had), (new.clone(), has)]),
-            _ => None,
-        };
         let line = Line::Change(Box::new(change));
-        let marks = rows.iter().flatten().filter_map(|(row, is_complete)| Some((row.as_deref()?, *is_complete)));
-        let Ok(text) = marked(&line, marks) else { return };
+        let Ok(text) = serde_json::to_string(&line).map(|text| text + "\n") else { return };
         let Line::Change(change) = line else { return };
         // A copy has no spare room, which the limit would not count.
         let logged = LoggedChange::new(change.values, Bytes::copy_from_slice(text.as_bytes()));

@@ -11,7 +11,6 @@
 //! | `metrics` | Prometheus metrics |
 //! | `storage` | the state directory and the database in it |
 //! | `convert` | protocol core's types to API types |
-//! | `own_attachment` | the field that only the attachments of this node have |
 //! | `event_log` | recent changes, for the event stream |
 //! | `symptoms` | members that flap, and services without a usable endpoint |
 //! | `protocol_task` | the task that runs the `Driver` with its `Node`, on the sockets and the disk |
@@ -58,7 +57,6 @@ pub mod metrics;
 mod mutex;
 mod net;
 mod obstacles;
-mod own_attachment;
 mod programs;
 mod protocol_task;
 mod security;

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Stdio;
 
-use gossipd::api::{FindingCode, RegisteredState, ServicesReport};
+use gossipd::api::{FindingCode, RegisteredState, ServicesStatus};
 use gossipd::record::Status;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -16,13 +16,13 @@ use crate::harness::{
 };
 use crate::released_programs::released_programs;
 
-pub(crate) fn report(node: &Node) -> ServicesReport {
+pub(crate) fn report(node: &Node) -> ServicesStatus {
     serde_json::from_str(&node.get("/v1/status/services").body).unwrap()
 }
 
 /// Waits until the node lists exactly these services, such as `web Ready, queue gone`.
 #[track_caller]
-pub(crate) fn wait_for_services(node: &Node, expected: &str) -> ServicesReport {
+pub(crate) fn wait_for_services(node: &Node, expected: &str) -> ServicesStatus {
     wait_for(&format!("{expected:?} on {}", node.name), || {
         let report = report(node);
         let registered = report.registered.as_ref().ok_or("it cannot judge")?.iter();

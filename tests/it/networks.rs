@@ -280,17 +280,17 @@ fn options() -> WatchOptions {
 async fn attach_answers_with_the_endpoints_of_the_network_and_the_own_row_says_so() {
     let nodes = start_cluster(&["one", "two"]);
     let (one, two) = (client(&nodes[0]).await, client(&nodes[1]).await);
-    let first = one.attach_with_outcome("web", &AttachRequest::default(), Some(Duration::from_secs(20))).await.unwrap();
-    assert_eq!(first.complete, Some(true));
+    let first = one.attach("web", &AttachRequest::default(), Some(Duration::from_secs(20))).await.unwrap();
+    assert!(first.complete);
     let set = (1..=250).map(|n| spec(&format!("box.{n}"), &format!("10.0.9.{n}/24"))).collect();
     one.set_endpoints("web", &EndpointsRequest { set, ..Default::default() }, None).await.unwrap();
 
     // On a busy machine, the answer may come before the endpoints.
-    let mut outcome = two.attach_with_outcome("web", &AttachRequest::default(), None).await.unwrap();
-    while outcome.complete != Some(true) {
-        outcome = two.attach_with_outcome("web", &AttachRequest::default(), None).await.unwrap();
+    let mut outcome = two.attach("web", &AttachRequest::default(), None).await.unwrap();
+    while !outcome.complete {
+        outcome = two.attach("web", &AttachRequest::default(), None).await.unwrap();
     }
-    assert_eq!(outcome.response.network.endpoints, Some(250));
+    assert_eq!(outcome.network.endpoints, Some(250));
 
     let network = nodes[1].get("/v1/networks/web").json();
     let mut marks: Vec<_> = network["nodes"].as_array().unwrap().iter().map(|row| row["complete"].as_bool()).collect();
@@ -424,7 +424,7 @@ async fn lease_and_leadership_end_when_the_node_leaves() {
     };
     let mut lease = one.lease(&request).await.unwrap();
     let mut leadership = one.lead(1).await.unwrap();
-    one.leave(&LeaveRequest { force: true }).await.unwrap();
+    one.leave(&LeaveRequest { force: true, stay_out: false }).await.unwrap();
     // Their connections would go on with heartbeats.
     let lost = async { (lease.lost().await, leadership.lost().await) };
     let lost = tokio::time::timeout(Duration::from_secs(30), lost).await.expect("they go on");

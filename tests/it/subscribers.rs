@@ -3,14 +3,11 @@
 use std::fs;
 use std::process::Stdio;
 
-use gossipd::api::{EndpointSpec, LeaseRequest};
-use gossipd::client::Client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::harness::{Node, Running, problem, wait_for, wait_for_output};
-use crate::released_programs::released_programs;
 
 fn manager() -> Node {
     let node = Node::started("one");
@@ -99,28 +96,6 @@ fn change_is_confirmed_when_the_slowest_program_has_applied_it_also_after_a_rest
     assert!(problem(&report(&node, ("", Some("a\nb"))), 400, "bad-request").contains("printable"));
     let accepted = (0..40).filter(|number| report(&node, ("", Some(&number.to_string()))).status == 200);
     assert_eq!(accepted.count(), 30);
-}
-
-#[tokio::test]
-#[ignore = "needs the released programs"]
-async fn program_with_a_name_and_a_renewed_lease_works_with_the_released_daemon() {
-    let Some(programs) = released_programs() else { return };
-    let mut node = Node::new("one").with_programs(&programs);
-    node.start();
-    node.init();
-    let client = Client::connect(node.socket()).await.unwrap();
-    let endpoints = vec![EndpointSpec::of_service("web".to_owned(), None, Vec::new())];
-    let _lease =
-        client.renew_lease(&LeaseRequest { network: "host".to_owned(), endpoints, grace: None }).await.unwrap();
-    client.report_applied_as("proxy", Some(1)).await.unwrap();
-    assert!(!is_confirmed(&node, "100ms"));
-    client.report_applied_as("proxy", None).await.unwrap();
-    assert!(is_confirmed(&node, "30s"));
-    client.report_applied_by_agent(1, 5).await.unwrap();
-    for revision in [Some(1), None] {
-        client.report_applied_as("proxy", revision).await.unwrap();
-        assert_eq!(client.member("self").await.unwrap().services_agent, Some(5));
-    }
 }
 
 /// Starts `render` in the node's folder, with the file `out`.

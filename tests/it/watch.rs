@@ -63,7 +63,7 @@ impl Stream {
         loop {
             match self.next() {
                 Some(Line::Change(change)) => return *change,
-                Some(Line::Heartbeat(_) | Line::Synced(_) | Line::Other) => {}
+                Some(Line::Heartbeat(_) | Line::Synced(_) | Line::View(_) | Line::Other) => {}
                 other => panic!("{other:?}"),
             }
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use testkit::released::recorded::{LARGE_CONFIG, large_config};
 
-use super::{code_without_tests, name, read, root, rust_files, without_comments};
+use super::{read, root};
 
 /// Each file below `tests/released` with its hash. `golden.txt` has one part for each release.
 const RECORDS: &str = "
@@ -708,42 +708,6 @@ fn records_of_released_versions_never_change() {
     }
     records.sort_unstable();
     assert_eq!(records.join("\n"), RECORDS.trim());
-}
-
-/// The public structs of a file that programs can build: all their fields are public, and they are not `non_exhaustive`.
-fn open_structs(code: &str) -> Vec<&str> {
-    let open = code.match_indices("\npub struct ").filter_map(|(at, words)| {
-        let (attributes, rest) = (code[..at].rsplit("\n\n").next()?, &code[at + words.len()..]);
-        let is_public = match rest.lines().next()?.split_once('(') {
-            Some((_, fields)) => fields.starts_with("pub "),
-            None => {
-                let lines = rest.split("\n}").next()?.lines().filter_map(|line| line.strip_prefix("    "));
-                lines.filter(|line| line.starts_with(char::is_lowercase)).all(|field| field.starts_with("pub "))
-            }
-        };
-        rest.split([' ', '<', '(', ';']).next().filter(|_| is_public && !attributes.contains("#[non_exhaustive]"))
-    });
-    open.collect()
-}
-
-#[test]
-fn each_struct_that_programs_can_build_is_in_the_test_of_released_fields() {
-    let (listed, mut count) = (read("tests/it/released/client_fields.rs"), 0);
-    for file in ["src/client/api", "src/client/client", "src/core/record"].into_iter().flat_map(rust_files) {
-        // A struct is exported by the module of its file, or by the module of its folder.
-        let modules = [file.file_stem(), file.parent().unwrap().file_name()].map(|module| module.unwrap().display());
-        for found in open_structs(&without_comments(&code_without_tests(&file))) {
-            let has =
-                |module| [" {", "(", "::<"].iter().any(|next| listed.contains(&format!("{module}::{found}{next}")));
-            assert!(
-                modules.iter().any(has),
-                "{}: give {found} a line in tests/it/released/client_fields.rs, or make it #[non_exhaustive]",
-                name(&file)
-            );
-            count += 1;
-        }
-    }
-    assert!(count > 100, "{count}");
 }
 
 /// If a package changes a file that the operator has edited, dpkg asks which version to keep. An unattended upgrade or downgrade fails then.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use gossipd::api::{EndpointsRequest, ServicesReport, TWO_WAY_MARK, VolumesStatus};
+use gossipd::api::{EndpointsRequest, ServicesStatus, TWO_WAY_MARK, VolumesStatus};
 use gossipd::record::Role;
 use gossipd_core::reserved::{AgentRequest, Kept, Offer, Verdict};
 use serde::Serialize;
@@ -44,7 +44,7 @@ const LEAVE_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Serialize)]
 struct Status {
     #[serde(flatten)]
-    services: ServicesReport,
+    services: ServicesStatus,
     #[serde(flatten)]
     volumes: VolumesStatus,
 }

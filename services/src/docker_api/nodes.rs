@@ -286,7 +286,7 @@ impl Api {
     }
 
     pub(super) async fn leave(&self, request: &Request) -> Reply {
-        let left = self.client.leave(&LeaveRequest { force: request.is_set("force") }).await;
+        let left = self.client.leave(&LeaveRequest { force: request.is_set("force"), stay_out: false }).await;
         left.map_err(|error| match kind(&error) {
             Some(ProblemKind::NotInCluster) => refuse(503, "This node is not part of a swarm"),
             // Docker's status for the last manager, too.

@@ -315,7 +315,18 @@ impl Gossipd {
             let (field, key, at) = ("register".to_owned(), Some(name.clone()), String::new());
             self.set_register(
                 &name,
-                &SpecEntry { node: None, field, key, value, by, at, version, reason, deadline: None },
+                &SpecEntry {
+                    node: None,
+                    field,
+                    key,
+                    value,
+                    by,
+                    at,
+                    version,
+                    reason,
+                    deadline: None,
+                    version_string: version.to_string(),
+                },
             );
         }
         Ok(version)

@@ -24,7 +24,8 @@ use std::time::{Duration, SystemTime};
 use gossipd_client::api::boot_id;
 use gossipd_client::api::watch::CloseReason;
 use gossipd_client::api::{
-    InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, NodeOptions, Problem, ProblemKind,
+    InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, NodeOptions, Problem,
+    ProblemKind,
 };
 use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, CaError, random};
 use gossipd_core::driver::{Boot, Company, Driver, Machine, OwnEndpoint};
@@ -764,12 +765,9 @@ impl Daemon {
     ///
     /// # Errors
     /// A problem. This node is still a member, unless the text says otherwise.
-    pub(super) async fn leave(
-        &self,
-        LeaveOptions { force, stay_out, .. }: LeaveOptions,
-    ) -> Result<LeaveOutcome, Problem> {
+    pub(super) async fn leave(&self, LeaveRequest { force, stay_out }: LeaveRequest) -> Result<LeaveResponse, Problem> {
         let _held = self.membership_lock.lock().await;
-        let mut outcome = LeaveOutcome::default();
+        let mut outcome = LeaveResponse::default();
         let store_decision = self.state.write(move |dir| dir.set_stays_out(stay_out).map_err(Problem::internal));
         // An operator learns of the option from the warning of a plain leave.
         if stay_out && self.membership().is_none() {

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd_client::api::{
-    FindingCode, GoneService, RegisteredService, RegisteredState, ServiceRow, ServiceState, ServicesReport,
-    ServicesStatus,
+    FindingCode, GoneService, RegisteredService, RegisteredState, ServiceRow, ServiceState, ServicesStatus,
 };
 use gossipd_core::node::{Node, Now};
 use gossipd_core::record::NodeId;
@@ -39,13 +38,13 @@ fn doubt(membership: &Membership) -> Option<&'static str> {
 /// [`Stopped`].
 pub(in crate::agent) async fn report(
     membership: &Membership,
-    mut agent: ServicesReport,
-) -> Result<ServicesReport, Stopped> {
+    mut agent: ServicesStatus,
+) -> Result<ServicesStatus, Stopped> {
     let symptoms = Arc::clone(&membership.core.symptoms);
     if let Some(doubt) = doubt(membership) {
         agent.containers = None;
         let is_blind = agent.unknown.is_none() && lock(&symptoms).services.has_monitored();
-        return Ok(if is_blind { ServicesStatus::unknown(doubt).into() } else { agent });
+        return Ok(if is_blind { ServicesStatus::unknown(doubt) } else { agent });
     }
 
     let clock = membership.core.clock;
@@ -62,7 +61,7 @@ pub(in crate::agent) async fn report(
     Ok(report)
 }
 
-fn add_registered(report: &mut ServicesReport, services: &mut Services, node: &Node, now: Now) {
+fn add_registered(report: &mut ServicesStatus, services: &mut Services, node: &Node, now: Now) {
     services.review(node, now);
     let registered = report.registered.insert(Vec::new());
     if services.is_empty() {

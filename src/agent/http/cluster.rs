@@ -2,8 +2,8 @@
 
 use axum::extract::State;
 use gossipd_client::api::{
-    AppliedQuery, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest, InitResponse,
-    JoinRequest, JoinResponse, LeaveOptions, LeaveOutcome, Metadata, NamedAppliedReport, Problem, ProblemKind,
+    AppliedQuery, AppliedReport, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest,
+    InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, Metadata, Problem, ProblemKind,
     ProgramReport, SelfInfo,
 };
 use gossipd_core::node::Node;
@@ -89,14 +89,14 @@ async fn set_metadata(State(daemon): App, _: MayWrite, Body(request): Body<Metad
 /// From then on, requests with `wait` on any node return only when the program has applied the change of the endpoints.
 /// Report at least every 30 s: after 60 s without a report, nothing waits for the program. Each program reports under its
 /// own `name`. It has to watch all topics without a filter, or it misses revisions.
-#[cfg_attr(test, utoipa::path(put, path = "/v1/self/applied", params(AppliedQuery), request_body = NamedAppliedReport,
-    responses((status = 200, description = "Requests that wait for this revision return.", body = NamedAppliedReport), openapi::OfApplied)))]
+#[cfg_attr(test, utoipa::path(put, path = "/v1/self/applied", params(AppliedQuery), request_body = AppliedReport,
+    responses((status = 200, description = "Requests that wait for this revision return.", body = AppliedReport), openapi::OfApplied)))]
 async fn report_applied(
     State(daemon): App,
     _: MayWrite,
     Params(AppliedQuery { services_agent }): Params<AppliedQuery>,
-    Body(request): Body<NamedAppliedReport>,
-) -> Answer<NamedAppliedReport> {
+    Body(request): Body<AppliedReport>,
+) -> Answer<AppliedReport> {
     let core = &daemon.member()?.core;
     let present = core.query(Node::revision).await?;
     if let Some(revision) = request.revision.filter(|revision| *revision > present) {
@@ -135,9 +135,9 @@ async fn join(State(daemon): App, _: MayWrite, Body(request): Body<JoinRequest>)
 }
 
 /// Leave the cluster.
-#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leave", request_body = LeaveOptions,
-    responses((status = 200, description = "This node is not a member any more.", body = LeaveOutcome), openapi::OfLeave)))]
-async fn leave(State(daemon): App, _: MayWrite, Body(request): Body<LeaveOptions>) -> Answer<LeaveOutcome> {
+#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leave", request_body = LeaveRequest,
+    responses((status = 200, description = "This node is not a member any more.", body = LeaveResponse), openapi::OfLeave)))]
+async fn leave(State(daemon): App, _: MayWrite, Body(request): Body<LeaveRequest>) -> Answer<LeaveResponse> {
     uncancelled(async move { daemon.leave(request).await }).await
 }
 

@@ -1,10 +1,9 @@
 //! `GET /v1/endpoints`: lists endpoints, and shows one.
 
 use axum::extract::State;
-use gossipd_client::api::{Endpoint, EndpointQuery, Endpoints, Problem};
+use gossipd_client::api::{Endpoint, EndpointFilter, EndpointQuery, Endpoints, Problem};
 use gossipd_core::node::Node;
 use gossipd_core::record::network::{EndpointId, EndpointName, NetworkId};
-use serde::Deserialize;
 
 use super::extract::{Answer, App, Json, Params, Reference, parse_list};
 use super::routes::{Routes, routes};
@@ -21,25 +20,10 @@ pub(super) fn routes() -> Routes {
         .routes(routes!("/v1/endpoints/{reference}", get(get_endpoint)))
 }
 
-/// The fields of `EndpointFilter`, which is released and gets no further ones, and the later options.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct ListQuery {
-    network: Option<String>,
-    service: Option<String>,
-    node: Option<String>,
-    state: Option<String>,
-    port: Option<String>,
-    usable: bool,
-    near: bool,
-    last_resort: bool,
-}
-
 /// The endpoints of the networks that this node is attached to, at one revision.
-#[cfg_attr(test, utoipa::path(get, path = "/v1/endpoints", params(gossipd_client::api::EndpointFilter,
-        ("last_resort" = Option<bool>, Query, description = "As `usable`, but a service without a usable endpoint has the enabled endpoints of suspect nodes, as in DNS.")),
+#[cfg_attr(test, utoipa::path(get, path = "/v1/endpoints", params(EndpointFilter),
     responses((status = 200, description = "The endpoints that match.", body = Endpoints), openapi::OfEndpoints)))]
-async fn list_endpoints(State(daemon): App, Params(filter): Params<ListQuery>) -> Answer<Endpoints> {
+async fn list_endpoints(State(daemon): App, Params(filter): Params<EndpointFilter>) -> Answer<Endpoints> {
     let membership = daemon.member()?;
     let Listing { revision, isolated_ms, endpoints, .. } = list(&membership, selection(&filter)?).await?;
     let view = |ListedEndpoint { name, endpoint, owner_down_since_ms }: &ListedEndpoint| {
@@ -48,8 +32,8 @@ async fn list_endpoints(State(daemon): App, Params(filter): Params<ListQuery>) -
     Ok(Json(Endpoints { revision, isolated_ms, endpoints: endpoints.iter().map(view).collect() }))
 }
 
-fn selection(filter: &ListQuery) -> Result<Selection, Problem> {
-    let ListQuery { network, service, node, state, port, usable, near, last_resort } = filter;
+fn selection(filter: &EndpointFilter) -> Result<Selection, Problem> {
+    let EndpointFilter { network, service, node, state, port, usable, near, last_resort } = filter;
     Ok(Selection {
         networks: parse_list("network", network.as_ref())?,
         services: parse_list("service", service.as_ref())?,

@@ -4,15 +4,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::header;
-use axum::response::{IntoResponse as _, Response};
 use gossipd_client::api::{
     AttachRequest, AttachResponse, EndpointAcks, Network, Networks, Problem, ProblemKind, WaitQuery,
 };
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::NetworkId;
 use gossipd_core::wire::endpoint_delta::Scope;
-use serde::Serialize;
 use tokio::time::{Instant, timeout};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Params, Reference, parse_wait, uncancelled};
@@ -22,7 +19,6 @@ use crate::agent::convert::{api_attachment, api_conflict, parse_mac};
 use crate::agent::endpoints::references::{find_network, network_id, network_name, network_names};
 use crate::agent::membership::Membership;
 use crate::agent::net::addresses::{AddrSpec, interface_addrs, ip_of};
-use crate::agent::own_attachment::marked;
 use crate::session::DownNodes;
 
 #[cfg(test)]
@@ -44,26 +40,24 @@ pub(super) fn routes() -> Routes {
 /// All networks with at least one attached node, at one revision.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/networks",
     responses((status = 200, description = "The networks.", body = Networks), openapi::OfTables)))]
-async fn list_networks(State(daemon): App) -> Result<Response, Problem> {
+async fn list_networks(State(daemon): App) -> Answer<Networks> {
     let read = |node: &Node| {
         let downs = DownNodes::at(node);
         let mut networks: Vec<_> = network_names(node).into_keys().map(|id| api_network(node, &downs, id)).collect();
         networks.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-        let all = Networks { revision: node.revision(), networks };
-        with_own_rows(node, &all, &all.networks)
+        Networks { revision: node.revision(), networks }
     };
-    daemon.member()?.core.query(read).await?
+    Ok(Json(daemon.member()?.core.query(read).await?))
 }
 
 /// One network: an id or a unique name.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/networks/{reference}", params(("reference" = String, Path)),
     responses((status = 200, description = "The network.", body = Network), openapi::OfNetwork)))]
-async fn get_network(State(daemon): App, Reference(reference): Reference) -> Result<Response, Problem> {
+async fn get_network(State(daemon): App, Reference(reference): Reference) -> Answer<Network> {
     let read = move |node: &Node| -> Result<_, Problem> {
-        let network = api_network(node, &DownNodes::at(node), find_network(node, &reference)?);
-        with_own_rows(node, &network, [&network])
+        Ok(api_network(node, &DownNodes::at(node), find_network(node, &reference)?))
     };
-    daemon.member()?.core.query(read).await?
+    daemon.member()?.core.query(read).await?.map(Json)
 }
 
 /// Attach this node to a network, or change its attachment. An attached node has the network's endpoints.
@@ -76,9 +70,8 @@ async fn attach(
     _: MayWrite,
     Reference(reference): Reference,
     Body(request): Body<AttachRequest>,
-) -> Result<Response, Problem> {
-    let attached = uncancelled(async move { write_attachment(&*daemon.member()?, reference, request).await }).await;
-    attached.map(|Json(response)| response)
+) -> Answer<AttachResponse> {
+    uncancelled(async move { write_attachment(&*daemon.member()?, reference, request).await }).await
 }
 
 /// Detach this node from a network. Its endpoints there are removed, and it does not get those of other nodes any more.
@@ -101,32 +94,20 @@ async fn detach(
     .await
 }
 
-/// The answer to an attach. `AttachResponse` gets no new field.
-#[derive(Serialize)]
-struct Attached {
-    #[serde(flatten)]
-    response: AttachResponse,
-    complete: bool,
-}
-
-/// Answers with `whole`, which contains these networks. The attachments of this node tell whether the tables have come.
-fn with_own_rows<'a>(
-    node: &Node,
-    whole: &impl Serialize,
-    networks: impl IntoIterator<Item = &'a Network>,
-) -> Result<Response, Problem> {
-    let rows = networks.into_iter().flat_map(|network| &network.nodes);
-    let marks = rows.filter_map(|row| Some((row, node.has_tables(row.node, row.network)?)));
-    let text = marked(whole, marks).map_err(Problem::internal)?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
-}
-
 fn api_network(node: &Node, downs: &DownNodes, id: NetworkId) -> Network {
     let tables = node.endpoints();
     let me = node.identity().id;
     let nodes: Vec<_> = tables
         .attached(id)
-        .filter_map(|owner| Some(api_attachment(owner, id, &tables.attachment(id, owner)?, downs.since(owner))))
+        .filter_map(|owner| {
+            Some(api_attachment(
+                owner,
+                id,
+                &tables.attachment(id, owner)?,
+                downs.since(owner),
+                node.has_tables(owner, id),
+            ))
+        })
         .collect();
     let own = nodes.iter().find(|attachment| attachment.node == me).or(nodes.first());
     let name = own.map(|attachment| attachment.name.clone()).unwrap_or_default();
@@ -141,7 +122,7 @@ async fn write_attachment(
     membership: &Membership,
     reference: String,
     request: AttachRequest,
-) -> Result<Response, Problem> {
+) -> Result<AttachResponse, Problem> {
     let AttachRequest { name, data_path_addr, mac, wait } = request;
     let wait = parse_wait(wait.as_deref())?;
     let mac = mac.as_deref().map(parse_mac).transpose()?;
@@ -165,8 +146,7 @@ async fn write_attachment(
     let answer = move |node: &Node| -> Result<_, Problem> {
         let network = api_network(node, &DownNodes::at(node), find_network(node, &id.to_string())?);
         let complete = node.has_tables(node.identity().id, id) == Some(true);
-        let attached = Attached { response: AttachResponse { network, seen }, complete };
-        with_own_rows(node, &attached, [&attached.response.network])
+        Ok(AttachResponse { network, seen, complete })
     };
     membership.core.query(answer).await?
 }

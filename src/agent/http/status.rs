@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use gossipd_client::api::{
-    ClusterState, Health, HealthQuery, Problem, ProfileStatus, ServicesReport, StatusReport, VolumesStatus,
+    ClusterState, Health, HealthQuery, Problem, ProfileStatus, ServicesStatus, StatusReport, VolumesStatus,
 };
 
 use super::extract::{Answer, App, Json, Params};
@@ -51,9 +51,9 @@ async fn get_profile(State(daemon): App) -> Json<ProfileStatus> {
 
 /// The services that do not run as wanted. They are no findings: a broken service does not make this node unhealthy.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/status/services",
-    responses((status = 200, description = "What the services agent of this node says, and the state of the services that endpoints register.", body = ServicesReport), openapi::OfSelf)))]
-async fn get_services_status(State(daemon): App) -> Answer<ServicesReport> {
-    let Some(membership) = daemon.membership() else { return Ok(Json(ServicesReport::default())) };
+    responses((status = 200, description = "What the services agent of this node says, and the state of the services that endpoints register.", body = ServicesStatus), openapi::OfSelf)))]
+async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
+    let Some(membership) = daemon.membership() else { return Ok(Json(ServicesStatus::default())) };
     let of_agent = services_status::ask(&membership).await?;
     let mut status = findings::services::report(&membership, of_agent).await?;
     if status.rows.iter().any(|row| row.finding.is_some()) {

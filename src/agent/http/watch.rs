@@ -11,23 +11,21 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
 use gossipd_client::api::watch::{
-    Closed, HEARTBEAT_DEFAULT_S, HEARTBEAT_MAX_S, HEARTBEAT_MIN_S, Hello, Item, Lagged, Line, Object, Progress, Topic,
-    View, WatchQuery,
+    Closed, HEARTBEAT_DEFAULT_S, HEARTBEAT_MAX_S, HEARTBEAT_MIN_S, Hello, Item, Lagged, Line, Object, Progress, Synced,
+    Topic, View, WatchQuery,
 };
 use gossipd_client::api::{Problem, ProblemKind};
-use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::extract::{App, Params, parse_list};
 use super::routes::{Routes, routes};
 use super::stream_body::{self, Source};
-use crate::agent::convert::{api_attachment, object};
+use crate::agent::convert::object;
 use crate::agent::endpoints::references::network_id;
 use crate::agent::event_log::{EventLog, ReaderSlot};
 use crate::agent::membership::Membership;
 use crate::agent::metrics;
-use crate::agent::own_attachment::marked;
 use crate::agent::time::parse_duration;
 use crate::session::{Filter, Session, Sink, Snapshot, SnapshotItem, StreamMessage};
 
@@ -56,18 +54,6 @@ pub(super) fn routes() -> Routes {
 async fn watch_all(State(daemon): App, Params(query): Params<WatchQuery>) -> Result<Response, Problem> {
     daemon.first_sync().await;
     open(&*daemon.member()?, query).await
-}
-
-/// The lines with a [`View`]. `Line` cannot have them: it gets no new field or variant. `schema_rules` describes them.
-#[derive(Serialize)]
-#[serde(tag = "type", rename_all = "kebab-case")]
-enum ViewLine {
-    Synced {
-        revision: u64,
-        #[serde(flatten)]
-        view: View,
-    },
-    View(View),
 }
 
 /// The parsed query.
@@ -187,7 +173,7 @@ impl Reader {
             self.session.fill(&mut lines, |cursor, room| event_log.read(cursor, room, filter));
         }
         if is_news && lines.batch.is_empty() && self.session.cursor() == before {
-            lines.batch.line(&ViewLine::View(view));
+            lines.batch.line(&Line::View(view));
             self.view = view;
         }
         lines.batch
@@ -222,17 +208,12 @@ impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
         let batch = &mut self.batch;
         match message {
             StreamMessage::Hello => batch.line(&Line::Hello(self.hello.clone())),
-            StreamMessage::Item(SnapshotItem::MarkedAttachment(owner, network, own, down_since_ms, is_complete)) => {
-                let row = api_attachment(owner, network, &own, down_since_ms);
-                let line = Line::Item(Item { object: Object::Networks { value: Box::new(row.clone()) } });
-                batch.extend(marked(&line, [(&row, is_complete)]).map(Bytes::from));
-            }
             StreamMessage::Item(item) => match object(item, self.hello.node) {
                 Object::Other => {}
                 object => batch.line(&Line::Item(Item { object })),
             },
             StreamMessage::Change(line) => batch.extend([line]),
-            StreamMessage::Synced(revision) => batch.line(&ViewLine::Synced { revision, view: self.view }),
+            StreamMessage::Synced(revision) => batch.line(&Line::Synced(Synced { revision, view: self.view })),
             StreamMessage::Lagged { last_sent: told, missed_up_to } => {
                 metrics::watcher_lagged();
                 batch.line(&Line::Lagged(Lagged { told, missed_up_to }));
@@ -286,7 +267,7 @@ impl Batch {
         WRITE_BYTES.saturating_sub(self.bytes)
     }
 
-    fn line(&mut self, line: &impl Serialize) {
+    fn line(&mut self, line: &Line) {
         self.extend(stream_body::line(line));
     }
 
@@ -359,7 +340,7 @@ mod tests {
             Line::Heartbeat(mark) => format!("heartbeat {}", mark.revision),
             Line::Lagged(Lagged { told, missed_up_to }) => format!("lagged {told} {missed_up_to}"),
             Line::Closed(closed) => format!("closed {:?}", closed.reason),
-            Line::Other => line.to_owned(),
+            Line::View(_) => line.to_owned(),
             other => panic!("{other:?}"),
         };
         String::from_utf8(bytes.to_vec()).unwrap().lines().map(word).collect::<Vec<_>>().join(", ")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gossipd_client::api::{ServicesReport, ServicesStatus, VolumesStatus};
+use gossipd_client::api::{ServicesStatus, VolumesStatus};
 use gossipd_core::node::Node;
 use gossipd_core::record::Role;
 use gossipd_core::record::spec::SpecValue;
@@ -26,7 +26,7 @@ fn has_services(node: &Node) -> bool {
         .any(|entry| matches!(&entry.value, SpecValue::Register(name, Some(_)) if name.starts_with(SERVICES)))
 }
 
-/// One object with the fields of [`ServicesReport`] and of [`VolumesStatus`].
+/// One object with the fields of [`ServicesStatus`] and of [`VolumesStatus`].
 async fn answer(membership: &Membership) -> Option<Vec<u8>> {
     let asked = async {
         let agent = call_program(&membership.core, request(&AgentRequest::Services(()))).await.ok()?;
@@ -45,7 +45,7 @@ pub(in crate::agent) async fn ask_about_volumes(membership: &Membership) -> Volu
 ///
 /// # Errors
 /// [`Stopped`].
-pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesReport, Stopped> {
+pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesStatus, Stopped> {
     if !membership.core.query(has_services).await? {
         return Ok(without_containers());
     }
@@ -64,12 +64,10 @@ pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesRep
             "the services agent of this node, or its Docker Engine, does not answer; start both, or ask another manager"
         }
     };
-    Ok(ServicesStatus::unknown(reason).into())
+    Ok(ServicesStatus::unknown(reason))
 }
 
 /// The report of a cluster that has no services of containers.
-fn without_containers() -> ServicesReport {
-    let mut report = ServicesReport::default();
-    report.containers = Some(Vec::new());
-    report
+fn without_containers() -> ServicesStatus {
+    ServicesStatus { containers: Some(Vec::new()), ..ServicesStatus::default() }
 }

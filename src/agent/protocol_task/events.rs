@@ -31,13 +31,12 @@ impl Task {
             }
             Event::Endpoints { revision, cause, change, down_since_ms, has_tables } => {
                 tracing::trace!(revision, cause = cause.as_str(), ?change, "endpoints changed");
-                let (was_down, is_down) = down_since_ms;
+                let (was_down, _) = down_since_ms;
                 if let RecordChange::Endpoint { name, old, new } = &change {
                     self.endpoint_changed(*name, old.as_deref(), new.as_deref(), was_down.is_some());
                 }
-                let what = convert::record_change(&change, was_down, is_down);
-                self.event_log
-                    .publish_marked(convert::change(ChangeHead { revision, time_ms, cause }, what), has_tables);
+                let what = convert::record_change(&change, down_since_ms, has_tables);
+                self.event_log.publish(convert::change(ChangeHead { revision, time_ms, cause }, what));
                 if has_tables.0 != has_tables.1 {
                     self.progress.send_modify(|progress| progress.confirmations += 1);
                 }

@@ -4,10 +4,8 @@ use std::fmt::Write as _;
 
 use gossipd::cli::table::printable;
 
-use crate::api::{
-    ContainerState, GoneService, RegisteredService, RegisteredState, ServiceRow, ServicesReport, ServicesStatus,
-};
-use crate::client::{Client, ClientError};
+use crate::api::{ContainerState, GoneService, RegisteredService, RegisteredState, ServiceRow, ServicesStatus};
+use crate::client::Client;
 use crate::sentences::on_lines;
 
 /// A longer name does not widen the other rows.
@@ -15,19 +13,13 @@ const NAME_WIDTH_MAX: usize = 30;
 /// Rows of one state in the text. The JSON has all rows.
 const ROWS_MAX: usize = 10;
 
-/// Asks the daemon. No error ends `status`, whose findings matter more. None: the daemon is of an earlier version, and the user has not
-/// asked for the services (`is_required`).
-pub(crate) async fn ask(client: &Client, is_required: bool) -> Option<ServicesReport> {
-    match client.services_report().await {
-        Ok(report) => Some(report),
-        Err(ClientError::Problem(problem)) if problem.status == 404 => is_required
-            .then(|| ServicesStatus::unknown("this daemon has an earlier version; upgrade it, and restart it").into()),
-        Err(error) => Some(ServicesStatus::unknown(error.to_string()).into()),
-    }
+/// Asks the daemon. No error ends `status`, whose findings matter more.
+pub(crate) async fn ask(client: &Client) -> ServicesStatus {
+    client.services_status().await.unwrap_or_else(|error| ServicesStatus::unknown(error.to_string()))
 }
 
 /// The registered services in this state.
-pub(crate) fn in_state(report: &ServicesReport, state: RegisteredState) -> impl Iterator<Item = &RegisteredService> {
+pub(crate) fn in_state(report: &ServicesStatus, state: RegisteredState) -> impl Iterator<Item = &RegisteredService> {
     report.registered.iter().flatten().filter(move |service| service.state == state)
 }
 
@@ -39,7 +31,7 @@ struct Listed<'a> {
     remedy: String,
 }
 
-fn listed(report: &ServicesReport) -> Vec<Listed<'_>> {
+fn listed(report: &ServicesStatus) -> Vec<Listed<'_>> {
     let rows = report.rows.iter().map(|ServiceRow { name, state, what, remedy, finding, .. }| {
         let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
         Listed { state: state.word(), name, what, remedy }
@@ -65,7 +57,7 @@ fn listed(report: &ServicesReport) -> Vec<Listed<'_>> {
 }
 
 /// The summary and the rows. Empty in a cluster without services. `is_apart`: an empty line comes first.
-pub(crate) fn section(report: &ServicesReport, is_apart: bool) -> String {
+pub(crate) fn section(report: &ServicesStatus, is_apart: bool) -> String {
     let all = listed(report);
     let summary =
         report.unknown.as_ref().map_or_else(|| counts(report, &all), |why| format!("unknown: {}", printable(why)));
@@ -90,7 +82,7 @@ pub(crate) fn section(report: &ServicesReport, is_apart: bool) -> String {
     out
 }
 
-fn counts(report: &ServicesReport, listed: &[Listed<'_>]) -> String {
+fn counts(report: &ServicesStatus, listed: &[Listed<'_>]) -> String {
     let listed = listed.chunk_by(|a, b| a.state == b.state).filter_map(|rows| Some((rows.len(), rows.first()?.state)));
     let all = [(report.as_wanted, "as wanted")].into_iter().chain(listed).chain([
         (in_state(report, RegisteredState::Degraded).count(), "degraded"),

@@ -41,6 +41,7 @@ pub(crate) fn members() -> Vec<Member> {
             by: "cywjboq8e8pk1buntrulod9fu".parse().unwrap(),
             at: "2026-03-12T15:00:00.000Z".into(),
             version: 1,
+            version_string: "1".into(),
             reason: Some("kernel update".into()),
             deadline: Some("2026-03-12T15:10:00.000Z".into()),
         }],

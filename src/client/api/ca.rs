@@ -9,6 +9,7 @@ use crate::record::NodeId;
 /// Response of `GET /v1/ca` and `POST /v1/ca/rotate`: the CA that has issued this node's certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct CaResponse {
     /// SHA-256 of the CA's certificate, as in join tokens.
     #[cfg_attr(feature = "schema", schema(value_type = schema::CaDigest))]
@@ -22,6 +23,7 @@ pub struct CaResponse {
 /// A CA rotation in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct CaChange {
     /// SHA-256 of the new CA's certificate.
     #[cfg_attr(feature = "schema", schema(value_type = schema::CaDigest))]

@@ -22,6 +22,7 @@ pub struct PrometheusQuery {
 /// A group of targets in the format of Prometheus' `http_sd_config`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct PrometheusTargets {
     /// Targets, as `IP:PORT` (`[IP]:PORT` for IPv6).
     pub targets: Vec<String>,

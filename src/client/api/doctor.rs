@@ -26,6 +26,7 @@ pub struct DoctorRequest {
 /// Response of `POST /v1/doctor`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Diagnosis {
     /// The node that ran the tests.
     pub node: TestingNode,
@@ -40,6 +41,7 @@ pub struct Diagnosis {
 /// The node that ran the tests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct TestingNode {
     /// Id of the node.
     pub id: NodeId,
@@ -88,6 +90,7 @@ pub enum PathStatus {
 /// Test results for a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct PeerCheck {
     /// Id of the member.
     pub id: NodeId,
@@ -125,6 +128,7 @@ pub struct PeerCheck {
 /// Test results for a host that is not a member. The test sends no secret to the host: no token and no certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct HostCheck {
     /// Host, as in the request.
     #[cfg_attr(feature = "schema", schema(value_type = schema::RemoteSpec))]

@@ -25,6 +25,7 @@ pub struct ForceClusterRequest {
 /// Response of `POST /v1/cluster/force`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ForceClusterResponse {
     /// Id of this node.
     pub node_id: NodeId,
@@ -46,6 +47,7 @@ pub struct ForceClusterResponse {
 /// Id and host name of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct NamedNode {
     /// Id of the node.
     pub id: NodeId,

@@ -6,6 +6,8 @@
 //!
 //! Unknown fields in a request are an error, so that a misspelt option is not ignored. Clients ignore unknown fields in
 //! a response, so that an older client can read a newer daemon.
+//!
+//! Responses are `#[non_exhaustive]`, as they can gain fields. The programs of gossipd that build them use the feature `exhaustive`.
 
 mod ca;
 mod discovery;
@@ -16,7 +18,6 @@ mod history;
 mod near;
 mod network;
 mod problem;
-mod publish;
 #[cfg(feature = "schema")]
 pub mod schema;
 mod services;
@@ -46,17 +47,16 @@ pub use self::health_check::{
 pub use self::history::{HistoryEntry, HistoryQuery};
 pub use self::near::{CUT_OFF_KEY, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, nearness};
 pub use self::network::{
-    ANSWER_TASK_PREFIX, AttachOutcome, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict,
-    Endpoint, EndpointAcks, EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints,
+    ANSWER_TASK_PREFIX, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict, Endpoint,
+    EndpointAcks, EndpointAcksQuery, EndpointFilter, EndpointQuery, EndpointRef, EndpointSpec, Endpoints,
     EndpointsRequest, EndpointsResponse, FILE_LABEL, FailQuery, LEAVE_LABEL, LeaseLine, LeaseRequest, Network,
     Networks, PING_LABEL, Port, REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service,
     SetStateQuery, WaitQuery, boot_id,
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
-pub use self::publish::check_publish_agents;
 pub use self::services::{
     ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, ServiceRow,
-    ServiceState, ServicesReport, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
+    ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
 };
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
@@ -162,6 +162,7 @@ impl Degraded {
 /// Response of `GET /v1/self`: this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct SelfInfo {
     /// Id of the node.
     pub id: NodeId,
@@ -175,7 +176,7 @@ pub struct SelfInfo {
     pub state: ClusterState,
     /// The cluster. `null` while inactive.
     pub cluster: Option<ClusterInfo>,
-    /// Domain of the names that this daemon answers for with DNS. Missing from daemons of 0.1.0.
+    /// Domain of the names that this daemon answers for with DNS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_domain: Option<String>,
 }
@@ -183,6 +184,7 @@ pub struct SelfInfo {
 /// The cluster, and this node's place in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ClusterInfo {
     /// Id of the cluster.
     pub id: ClusterId,
@@ -225,6 +227,7 @@ pub struct ClusterInfo {
 /// A node, as this daemon knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Member {
     /// Id of the node.
     pub id: NodeId,
@@ -267,8 +270,7 @@ pub struct Member {
     /// Protocols that the node's daemon speaks. Nodes understand each other if they have one in common.
     #[serde(default)]
     pub protocol: Option<Protocols>,
-    /// Number of the rules by which the node's services agent plans. `null` if none has reported one, like that of gossipd
-    /// 0.1.0.
+    /// Number of the rules by which the node's services agent plans. `null` if none has reported one.
     #[serde(default)]
     pub services_agent: Option<u16>,
     /// Operating system and architecture.
@@ -319,6 +321,7 @@ pub struct Member {
 /// Resources of a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Capacity {
     /// Number of processors.
     pub cpus: u32,
@@ -338,20 +341,11 @@ pub struct Metadata {
 }
 
 /// Body of `PUT /v1/self/applied`: a program on this node has applied all changes of the event stream up to a revision.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The lowest revision of all names counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct AppliedReport {
-    /// The revision. `null`: the program does not report any more.
-    pub revision: Option<u64>,
-}
-
-/// Body of `PUT /v1/self/applied`, with the name of the program. The lowest revision of all names counts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = AppliedReport))]
-#[non_exhaustive]
-pub struct NamedAppliedReport {
     /// The revision. `null`: the program does not report any more.
     pub revision: Option<u64>,
     /// The name of the program, the same at each start. Reports without a name share one name.
@@ -397,6 +391,7 @@ impl ManagerStatus {
 /// Platform of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Platform {
     /// Operating system.
     #[cfg_attr(feature = "schema", schema(value_type = schema::ShortText))]
@@ -409,6 +404,7 @@ pub struct Platform {
 /// Response of `GET /v1/members`: all nodes at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Members {
     /// Revision of the list. Later changes can be watched from here (see [`watch`]).
     pub revision: u64,
@@ -493,6 +489,7 @@ pub struct InitRequest {
 /// Response of `POST /v1/cluster/init`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct InitResponse {
     /// Id of this node.
     pub node_id: NodeId,
@@ -529,6 +526,7 @@ pub struct JoinRequest {
 /// Response of `POST /v1/cluster/join`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct JoinResponse {
     /// Id of this node.
     pub node_id: NodeId,
@@ -547,31 +545,10 @@ pub struct JoinResponse {
 }
 
 /// Body of `POST /v1/cluster/leave`: leaves the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct LeaveRequest {
-    /// Leave even if this node is the last manager. Without a manager, no node can join and no certificate is renewed.
-    pub force: bool,
-}
-
-/// Response of `POST /v1/cluster/leave`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
-pub struct LeaveResponse {
-    /// Whether another member has acknowledged the leave. If not, the other members will list this node as down.
-    pub acknowledged: bool,
-    /// True if this node was a manager and others remain. Its machine has held the key of the cluster's CA.
-    #[serde(default)]
-    pub has_held_ca_key: bool,
-}
-
-/// Body of `POST /v1/cluster/leave`, with all options.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = LeaveRequest))]
-#[non_exhaustive]
-pub struct LeaveOptions {
     /// Leave even if this node is the last manager. Without a manager, no node can join and no certificate is renewed.
     pub force: bool,
     /// Do not join again with the configured token. Also accepted if this node has left already.
@@ -579,11 +556,11 @@ pub struct LeaveOptions {
     pub stay_out: bool,
 }
 
-/// Response of `POST /v1/cluster/leave`, with all fields.
+/// Response of `POST /v1/cluster/leave`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = LeaveResponse))]
-#[non_exhaustive]
-pub struct LeaveOutcome {
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct LeaveResponse {
     /// Whether another member has acknowledged the leave. If not, the other members will list this node as down.
     pub acknowledged: bool,
     /// True if this node was a manager and others remain. Its machine has held the key of the cluster's CA.
@@ -597,6 +574,7 @@ pub struct LeaveOutcome {
 /// Response of `GET /v1/join-tokens/{role}`: a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct JoinToken {
     /// Role of nodes that join with this token.
     pub role: Role,
@@ -637,6 +615,7 @@ pub struct RotateRequest {
 /// `join` is healthy. So is a degraded one, as a restart would not help; with `strict=true` it answers 503.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Health {
     /// Whether the node is in a cluster.
     pub state: ClusterState,

@@ -43,6 +43,7 @@ pub struct CallRequest {
 /// Attachment of a node to a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Attachment {
     /// Id of the network.
     pub network: NetworkId,
@@ -60,11 +61,16 @@ pub struct Attachment {
     /// Time since which the node is down. `null` if it is not.
     #[cfg_attr(feature = "schema", schema(value_type = Option<schema::Time>))]
     pub owner_down_since: Option<String>,
+    /// Only in an attachment of this node, and not in the network `host`: whether the network's endpoints have come.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(nullable = false))]
+    pub complete: Option<bool>,
 }
 
 /// A network with at least one attached node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Network {
     /// Id of the network. Never changes.
     pub id: NetworkId,
@@ -85,6 +91,7 @@ pub struct Network {
 /// A duplicate address: several endpoints or services use it. All nodes choose the same owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Conflict {
     /// Id of the network.
     pub network: NetworkId,
@@ -102,6 +109,7 @@ pub struct Conflict {
 /// Reference to an endpoint in a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct EndpointRef {
     /// Id of the endpoint's node.
     pub node: NodeId,
@@ -112,6 +120,7 @@ pub struct EndpointRef {
 /// Response of `GET /v1/networks`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Networks {
     /// Revision of the list.
     pub revision: u64,
@@ -146,6 +155,7 @@ pub struct AttachRequest {
 /// Which nodes have a version of a node's table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct EndpointAcks {
     /// Version of the table. `null` if the request changed nothing.
     #[cfg_attr(feature = "schema", schema(value_type = Option<schema::TableVersion>))]
@@ -159,23 +169,15 @@ pub struct EndpointAcks {
 /// Response of `POST /v1/networks/{reference}/attach`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct AttachResponse {
     /// The network.
     pub network: Network,
     /// Which nodes have the attachment.
     pub seen: EndpointAcks,
-}
-
-/// The whole response of `POST /v1/networks/{reference}/attach`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct AttachOutcome {
-    /// The network, and which nodes have the attachment.
-    #[serde(flatten)]
-    pub response: AttachResponse,
-    /// Whether this node has the network's endpoints. `None`: a daemon before 0.8.0 does not wait for them.
+    /// Whether the network's endpoints have come.
     #[serde(default)]
-    pub complete: Option<bool>,
+    pub complete: bool,
 }
 
 /// Service of an endpoint.
@@ -296,6 +298,7 @@ impl EndpointSpec {
 /// An endpoint: a task's addresses and ports in one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Endpoint {
     /// Id of the endpoint.
     pub id: EndpointId,
@@ -352,6 +355,7 @@ impl Endpoint {
 /// Response of `GET /v1/endpoints`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Endpoints {
     /// Revision of the list.
     pub revision: u64,
@@ -387,6 +391,8 @@ pub struct EndpointFilter {
     pub usable: bool,
     /// Of these, only those that take the traffic of this node: the nearest ones, if the service prefers them.
     pub near: bool,
+    /// As `usable`, but a service without a usable endpoint has the enabled endpoints of suspect nodes, as in DNS.
+    pub last_resort: bool,
 }
 
 /// Body of `POST /v1/networks/{reference}/endpoints`: writes and removes endpoints of this node, atomically.
@@ -420,6 +426,7 @@ pub struct ReplaceRequest {
 /// Response of a request that writes endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct EndpointsResponse {
     /// The written endpoints. Removed ones are not listed.
     pub endpoints: Vec<Endpoint>,

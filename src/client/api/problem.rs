@@ -30,6 +30,7 @@ pub fn shorten(message: String) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{detail}")]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Problem {
     /// Type of the problem, `urn:gossipd:problem:CODE`.
     #[serde(rename = "type")]

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
+use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Schema, SchemaType, Type};
 use utoipa::openapi::{KnownFormat, RefOr, SchemaFormat};
 use utoipa::{PartialSchema, ToSchema};
 
@@ -38,6 +38,17 @@ macro_rules! texts {
 
 fn format(name: &str) -> Option<SchemaFormat> {
     Some(SchemaFormat::Custom(name.to_owned()))
+}
+
+/// The version that a write of a register expects: a number, or its digits as a string.
+pub(super) fn if_version() -> OneOfBuilder {
+    let number = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::Integer, Type::Null]));
+    let digits = ObjectBuilder::new().schema_type(Type::String).pattern(Some("^[0-9]{1,19}$"));
+    let description = "Only if this manager knows the register at this version. 0: only if there is no such register.";
+    OneOfBuilder::new()
+        .item(number.format(format("uint64")).minimum(Some(0)))
+        .item(digits)
+        .description(Some(description))
 }
 
 /// Durations that `humantime` parses.

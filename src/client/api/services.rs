@@ -5,28 +5,12 @@ use serde::{Deserialize, Serialize};
 use super::{FindingCode, Severity};
 use crate::record::NodeId;
 
-/// The part of a [`ServicesReport`] that counts in the exit code of `gossipctl status --services`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
-pub struct ServicesStatus {
-    /// Why this node cannot judge all services. The other fields have no services of containers then. `null`: it can.
-    pub unknown: Option<String>,
-    /// Number of services of containers that run as wanted.
-    pub as_wanted: usize,
-    /// Number of services of containers that a label exempts.
-    pub exempt: usize,
-    /// Number of services that this node has not watched for long enough, or whose specs its agent cannot read.
-    pub not_judged: usize,
-    /// The other services, the worst first. A service can have a row about its tasks, and a row about its update.
-    pub rows: Vec<ServiceRow>,
-}
-
 /// Response of `GET /v1/status/services`: the services of containers, as the services agent of this manager judges them, and on each
 /// node the services that endpoints register.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema), schema(as = ServicesStatus))]
-#[non_exhaustive]
-pub struct ServicesReport {
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ServicesStatus {
     /// Why this node cannot judge all services. The other fields have no services of containers then. `null`: it can.
     pub unknown: Option<String>,
     /// Number of services of containers that run as wanted.
@@ -47,22 +31,9 @@ pub struct ServicesReport {
     /// All other registered services, by name. `null`: this node is isolated, has not synced, or is in no cluster.
     #[serde(default)]
     pub registered: Option<Vec<RegisteredService>>,
-    /// All services of containers, by name. `null`: this node cannot judge them, or its daemon or services agent is older than 0.10.0.
+    /// All services of containers, by name. `null`: this node cannot judge them.
     #[serde(default)]
     pub containers: Option<Vec<ContainerService>>,
-}
-
-impl From<ServicesStatus> for ServicesReport {
-    fn from(ServicesStatus { unknown, as_wanted, exempt, not_judged, rows }: ServicesStatus) -> Self {
-        Self { unknown, as_wanted, exempt, not_judged, rows, ..Self::default() }
-    }
-}
-
-impl From<ServicesReport> for ServicesStatus {
-    fn from(report: ServicesReport) -> Self {
-        let ServicesReport { unknown, as_wanted, exempt, not_judged, rows, .. } = report;
-        Self { unknown, as_wanted, exempt, not_judged, rows }
-    }
 }
 
 /// A registered service whose last endpoint has ended unexpectedly, or has not come back after a reboot.
@@ -244,14 +215,16 @@ impl WaitingSlots {
 /// Response of `GET /v1/status/volumes`: all that the finding `volume-trouble` is about. The finding has room for the first four.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct VolumesStatus {
-    /// Tasks that wait come first. `null`: this node has no services agent that answers, or one of an earlier version.
+    /// Tasks that wait come first. `null`: this node has no services agent that answers.
     pub volume_troubles: Option<Vec<VolumeTrouble>>,
 }
 
 /// A task that waits for a volume, or another problem with volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct VolumeTrouble {
     /// What is wrong.
     pub what: String,
@@ -277,6 +250,7 @@ impl ServicesStatus {
 /// A service that an operator should know of.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ServiceRow {
     /// Name of the service.
     pub name: String,

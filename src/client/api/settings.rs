@@ -81,6 +81,7 @@ pub struct DataKey {
 /// Response of `GET /v1/cluster/founder-token`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct FounderToken {
     /// With this token, a machine becomes a manager without another node. It contains the key of the CA.
     pub token: String,

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::de::Error as _;
-use serde::ser::SerializeStruct as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::Member;
 #[cfg(feature = "schema")]
@@ -12,8 +11,9 @@ use super::schema;
 use crate::record::{Availability, NodeId, Role};
 
 /// An operator setting, signed by the node that set it.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct SpecEntry {
     /// Node that the setting applies to. `null` for the whole cluster.
     pub node: Option<NodeId>,
@@ -40,25 +40,10 @@ pub struct SpecEntry {
     /// Time by which the scheduler should have carried it out.
     #[cfg_attr(feature = "schema", schema(value_type = Option<schema::Time>))]
     pub deadline: Option<String>,
-}
-
-/// The JSON also has the version as a string: JavaScript and jq round a number of 18 digits.
-impl Serialize for SpecEntry {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { node, field, key, value, by, at, version, reason, deadline } = self;
-        let mut object = serializer.serialize_struct("SpecEntry", 10)?;
-        object.serialize_field("node", node)?;
-        object.serialize_field("field", field)?;
-        object.serialize_field("key", key)?;
-        object.serialize_field("value", value)?;
-        object.serialize_field("by", by)?;
-        object.serialize_field("at", at)?;
-        object.serialize_field("version", version)?;
-        object.serialize_field("reason", reason)?;
-        object.serialize_field("deadline", deadline)?;
-        object.serialize_field("version_string", &version.to_string())?;
-        object.end()
-    }
+    /// The version as a string, for languages that round large numbers.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schema(pattern = "^[0-9]{1,19}$"))]
+    pub version_string: String,
 }
 
 /// Reads a version from a number, or from a string of digits.
@@ -88,6 +73,7 @@ pub struct RegisterRequest {
     pub value: Option<String>,
     /// Only if this manager knows the register at this version. 0: only if there is no such register.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "version")]
+    #[cfg_attr(feature = "schema", schema(schema_with = schema::if_version))]
     pub if_version: Option<u64>,
     /// Reason, shown with the spec entry.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,6 +88,7 @@ pub struct RegisterRequest {
 /// Response of `PUT /v1/registers/{name}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct RegisterResponse {
     /// The new entry.
     pub register: SpecEntry,
@@ -127,6 +114,7 @@ pub struct RegisterChange {
     pub value: Option<String>,
     /// Only if this manager knows the register at this version. 0: only if there is no such register.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "version")]
+    #[cfg_attr(feature = "schema", schema(schema_with = schema::if_version))]
     pub if_version: Option<u64>,
     /// Reason, shown with the spec entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -151,6 +139,7 @@ pub struct RegistersRequest {
 /// Response of `POST /v1/registers`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct RegistersResponse {
     /// The new entries, in the order of the request.
     pub registers: Vec<SpecEntry>,
@@ -197,6 +186,7 @@ pub enum LeaderLine {
 /// Response of `GET /v1/specs`: all spec entries in force, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Specs {
     /// Revision of the list.
     pub revision: u64,
@@ -240,6 +230,7 @@ pub struct UpdateRequest {
 /// Response of `POST /v1/members/{reference}/update`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct UpdateResponse {
     /// The updated node.
     pub member: Member,
@@ -272,6 +263,7 @@ pub struct RemoveRequest {
 /// Response of `POST /v1/members/{reference}/remove`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct RemoveResponse {
     /// Id of the removed node.
     pub node_id: NodeId,

@@ -12,6 +12,7 @@ use crate::record::{Availability, ClusterId, NodeId, Role};
 /// Response of `GET /v1/status`: summary of this node and its cluster, with findings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct StatusReport {
     /// Id of this node.
     pub id: NodeId,
@@ -33,6 +34,7 @@ pub struct StatusReport {
 /// Summary of the cluster, as this node knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ClusterStatus {
     /// Id of the cluster.
     pub id: ClusterId,
@@ -58,6 +60,7 @@ pub struct ClusterStatus {
 /// Response of `GET /v1/status/profile`: the set of protocol constants that this node has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ProfileStatus {
     /// `patient`, `lan`, `wan` or `local`.
     #[cfg_attr(feature = "schema", schema(value_type = schema::ShortText))]
@@ -69,6 +72,7 @@ pub struct ProfileStatus {
 /// Upgrade in progress: some nodes run an earlier version than others. Nodes that have left do not count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Upgrade {
     /// Latest version that a node runs.
     #[cfg_attr(feature = "schema", schema(value_type = schema::ShortText))]
@@ -82,6 +86,7 @@ pub struct Upgrade {
 /// Number of nodes by status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct NodeCounts {
     /// Nodes that answer.
     pub ready: usize,
@@ -96,6 +101,7 @@ pub struct NodeCounts {
 /// Number of managers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ManagerCounts {
     /// Managers that have not left.
     pub total: usize,
@@ -333,6 +339,7 @@ pub struct ProgramReport {
 /// A finding: something that is wrong, and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Finding {
     /// Code of the finding.
     pub code: FindingCode,

@@ -10,7 +10,7 @@
 //! exactly once and in order, changes of the daemon's own node included.
 //!
 //! # Whether the lists can be trusted
-//! `synced` also has the fields of a [`View`], and a line `view` follows whenever they change. [`Line`] reads it as [`Line::Other`].
+//! `synced` also has the fields of a [`View`], and a line `view` follows whenever they change.
 //!
 //! # Revisions
 //! - Each change increments the revision by one, in all topics together. A client that filters sees gaps.
@@ -149,13 +149,16 @@ pub struct WatchQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub enum Line {
     /// First line: the daemon, and its range of revisions.
     Hello(Hello),
     /// An object of the snapshot, at the revision of the first line. Only without `since`.
     Item(Item),
     /// The snapshot or the missed changes are complete up to this revision. Live changes follow.
-    Synced(Progress),
+    Synced(Synced),
+    /// The view has changed.
+    View(View),
     /// An object has changed.
     Change(Box<Change>),
     /// There was no other line for the heartbeat interval. The stream is complete up to this revision.
@@ -172,6 +175,7 @@ pub enum Line {
 /// First line of the stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Hello {
     /// Id of the daemon's node. Revisions are valid for this node only.
     pub node: NodeId,
@@ -190,6 +194,7 @@ pub struct Hello {
 /// An object of the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Item {
     /// Topic and value of the object.
     #[serde(flatten)]
@@ -235,15 +240,29 @@ pub enum Object {
 /// Progress of the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Progress {
     /// The stream is complete up to this revision.
     pub revision: u64,
 }
 
+/// The end of the snapshot, or of the missed changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct Synced {
+    /// The stream is complete up to this revision.
+    pub revision: u64,
+    /// The view at that revision.
+    #[serde(flatten)]
+    pub view: View,
+}
+
 /// How well the daemon knows its cluster. Its lists can be trusted while it has joined and is not isolated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
-#[non_exhaustive]
+#[serde(default)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct View {
     /// The first full-state sync is done. Before it, nodes and endpoints may be missing, and running nodes may be listed as down.
     pub joined: bool,
@@ -261,6 +280,7 @@ impl Default for View {
 /// A change of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Change {
     /// Revision of the change.
     pub revision: u64,
@@ -406,6 +426,7 @@ impl Cause {
 /// The client was too slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Lagged {
     /// Last revision that was sent.
     pub told: u64,
@@ -432,6 +453,7 @@ pub enum CloseReason {
 /// Last line of a stream that the daemon has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Closed {
     /// Reason for the end.
     pub reason: CloseReason,
@@ -472,7 +494,8 @@ mod tests {
         let lines = [
             Line::Hello(Hello { node, version: "0.1.0".into(), joined: true, oldest: 1, revision: 7 }),
             Line::Item(Item { object: Object::Members { value: member() } }),
-            Line::Synced(Progress { revision: 7 }),
+            Line::Synced(Synced { revision: 7, ..Synced::default() }),
+            Line::View(View { joined: true, isolated: true }),
             Line::Change(Box::new(change)),
             Line::Heartbeat(Progress { revision: 8 }),
             Line::Lagged(Lagged { told: 8, missed_up_to: 20 }),
@@ -486,7 +509,8 @@ mod tests {
         insta::assert_snapshot!(texts.join("\n").replace(&node, "NODE"), @r#"
         {"type":"hello","node":"bj8muio9ov1wkkxg7ts1lqozc","version":"0.1.0","joined":true,"oldest":1,"revision":7}
         {"type":"item","topic":"members","value":NODE}
-        {"type":"synced","revision":7}
+        {"type":"synced","revision":7,"joined":true,"isolated":false}
+        {"type":"view","joined":true,"isolated":true}
         {"type":"change","revision":8,"time":"2026-03-12T14:11:28.000Z","cause":"probe-timeout","by":null,"topic":"members","old":null,"new":NODE}
         {"type":"heartbeat","revision":8}
         {"type":"lagged","told":8,"missed_up_to":20}

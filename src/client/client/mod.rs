@@ -44,10 +44,9 @@ pub use self::watch::{MemberTable, Notice, ResyncReason, Subscription, Update, W
 use crate::api::{
     AppliedReport, BACKUP_LACKS_HEADER, CaResponse, Diagnosis, DoctorRequest, ForceClusterRequest,
     ForceClusterResponse, Health, HistoryEntry, HistoryQuery, InitRequest, InitResponse, JoinRequest, JoinResponse,
-    JoinToken, LeaveOptions, LeaveOutcome, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata,
-    NamedAppliedReport, ProgramReport, RegisterRequest, RegisterResponse, RegistersRequest, RegistersResponse,
-    RemoveRequest, RemoveResponse, RotateCaRequest, RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs,
-    StatusReport, UpdateRequest, UpdateResponse,
+    JoinToken, LeaveRequest, LeaveResponse, Member, MemberFilter, Members, Metadata, ProgramReport, RegisterRequest,
+    RegisterResponse, RegistersRequest, RegistersResponse, RemoveRequest, RemoveResponse, RotateCaRequest,
+    RotateRequest, SelfInfo, ServicesStatus, SpecEntry, Specs, StatusReport, UpdateRequest, UpdateResponse,
 };
 use crate::record::Role;
 
@@ -134,31 +133,23 @@ impl Client {
     /// Returns the profile of this node's protocol constants.
     ///
     /// # Errors
-    /// See [`ClientError`]. A daemon before 0.7.0 does not have the route.
+    /// See [`ClientError`].
     pub async fn profile(&self) -> Result<crate::api::ProfileStatus, ClientError> {
         self.get("/v1/status/profile").await
     }
 
-    /// Returns the services that do not run as wanted. Only a manager knows those of containers.
+    /// Returns the state of all services. Only a manager knows those of containers.
     ///
     /// # Errors
-    /// See [`ClientError`]. A daemon before 0.6.0 does not have the route.
+    /// See [`ClientError`].
     pub async fn services_status(&self) -> Result<ServicesStatus, ClientError> {
-        self.get("/v1/status/services").await
-    }
-
-    /// The same, with the services that are gone, and the state of each registered service.
-    ///
-    /// # Errors
-    /// As [`Client::services_status`]. A daemon before 0.9.0 leaves the further fields empty.
-    pub async fn services_report(&self) -> Result<crate::api::ServicesReport, ClientError> {
         self.get("/v1/status/services").await
     }
 
     /// Returns all troubles of volumes that the services agent of this node knows.
     ///
     /// # Errors
-    /// See [`ClientError`]. A daemon before 0.7.0 does not have the route.
+    /// See [`ClientError`].
     pub async fn volumes_status(&self) -> Result<crate::api::VolumesStatus, ClientError> {
         self.get("/v1/status/volumes").await
     }
@@ -199,7 +190,7 @@ impl Client {
     /// [`Client::update_member`] with `wait`, that includes the update. The response lists the nodes whose programs have not.
     ///
     /// # Errors
-    /// A problem `busy`, `bad-request`, `not-in-cluster`; `not-found` from a daemon before 0.7.0.
+    /// A problem `busy`, `bad-request`, `not-in-cluster`.
     pub async fn wait_applied(&self, wait: Duration) -> Result<crate::api::EndpointAcks, ClientError> {
         let target = format!("/v1/applied?wait={}", milliseconds(wait));
         self.send(Method::GET, &target, None, self.limits.request + wait).await?.json(&target)
@@ -241,39 +232,24 @@ impl Client {
     /// Reports that this program has applied all changes of the event stream up to a revision. While it does, nodes that
     /// wait for a change of endpoints also wait for this program. Report at least every 30 s. `None`: it ends.
     ///
-    /// # Errors
-    /// A problem `bad-request` (a later revision than the daemon's), `forbidden`, `not-in-cluster`.
-    pub async fn report_applied(&self, revision: Option<u64>) -> Result<AppliedReport, ClientError> {
-        self.send_json(Method::PUT, "/v1/self/applied", &AppliedReport { revision }, self.limits.request).await
-    }
-
-    /// The same under a name, so that several programs of a node can report: the lowest revision counts. gossipd 0.5.0 knows no
-    /// names, and there the last report counts.
+    /// Each program of a node has a `name` of its own, and the lowest revision counts.
     ///
     /// # Errors
-    /// As [`Client::report_applied`]; `bad-request` if the name is not up to 64 printable ASCII characters; `conflict` (32 names).
-    pub async fn report_applied_as(&self, name: &str, revision: Option<u64>) -> Result<(), ClientError> {
-        let report = NamedAppliedReport { revision, name: Some(name.to_owned()) };
-        match self.send_json(Method::PUT, "/v1/self/applied", &report, self.limits.request).await {
-            Err(ClientError::Problem(problem)) if problem.detail.contains("unknown field `name`") => {}
-            reported => return reported.map(drop::<NamedAppliedReport>),
-        }
-        // With gossipd 0.5.0, a report without the number of the services agent would tell all nodes that the agent is gone.
-        match (self.member("self").await?.services_agent, revision) {
-            (None, _) => self.report_applied(revision).await.map(drop),
-            (Some(number), Some(revision)) => self.report_applied_by_agent(revision, number).await.map(drop),
-            (Some(_), None) => Ok(()),
-        }
+    /// A problem `bad-request` (a later revision than the daemon's, or a name that is not up to 64 printable ASCII characters),
+    /// `conflict` (32 names), `forbidden`, `not-in-cluster`.
+    pub async fn report_applied(&self, name: &str, revision: Option<u64>) -> Result<AppliedReport, ClientError> {
+        let report = AppliedReport { revision, name: Some(name.to_owned()) };
+        self.send_json(Method::PUT, "/v1/self/applied", &report, self.limits.request).await
     }
 
     /// The same for the services agent of this node. All nodes list the number of its rules ([`Member::services_agent`]), until
-    /// it reports another one. A daemon of gossipd 0.1.0 ignores the number.
+    /// it reports another one.
     ///
     /// # Errors
     /// As [`Client::report_applied`].
     pub async fn report_applied_by_agent(&self, revision: u64, number: u16) -> Result<AppliedReport, ClientError> {
         let target = format!("/v1/self/applied?services_agent={number}");
-        let report = AppliedReport { revision: Some(revision) };
+        let report = AppliedReport { revision: Some(revision), name: None };
         self.send_json(Method::PUT, &target, &report, self.limits.request).await
     }
 
@@ -306,7 +282,7 @@ impl Client {
     /// Sets or deletes several registers in one write to the disk.
     ///
     /// # Errors
-    /// As [`Client::set_register`]. A daemon before 0.8.0 does not have the route, and answers `not-found`.
+    /// As [`Client::set_register`].
     pub async fn set_registers(&self, request: &RegistersRequest) -> Result<RegistersResponse, ClientError> {
         // A new founder holds a conditional write for a minute.
         self.post("/v1/registers", request, self.limits.cluster * 2).await
@@ -352,14 +328,6 @@ impl Client {
     /// A problem `not-in-cluster`, `conflict` (this is the last manager, or the last one with some secrets, and `force` is not set).
     pub async fn leave(&self, request: &LeaveRequest) -> Result<LeaveResponse, ClientError> {
         self.post("/v1/cluster/leave", request, self.limits.cluster).await
-    }
-
-    /// Leaves the cluster as [`Client::leave`] does, with further options.
-    ///
-    /// # Errors
-    /// As [`Client::leave`]. gossipd 0.5.0 refuses `stay_out` with `bad-request`, and stays a member.
-    pub async fn leave_with(&self, options: &LeaveOptions) -> Result<LeaveOutcome, ClientError> {
-        self.post("/v1/cluster/leave", options, self.limits.cluster).await
     }
 
     /// Returns the join token for a role.
@@ -428,7 +396,7 @@ impl Client {
     /// Returns the changes that this node has recorded, the oldest first.
     ///
     /// # Errors
-    /// A problem `bad-request`, `ambiguous`, `busy`, `conflict` (the history is turned off); `not-found` from gossipd 0.3.0.
+    /// A problem `bad-request`, `ambiguous`, `busy`, `conflict` (the history is turned off).
     pub async fn history(&self, query: &HistoryQuery) -> Result<Vec<HistoryEntry>, ClientError> {
         let HistoryQuery { since, until, node, service, limit, initial } = query;
         let limit = &limit.map(|limit| limit.to_string());
@@ -454,21 +422,12 @@ impl Client {
         self.text("/openapi.json").await
     }
 
-    /// Returns a backup of this node: a tar archive of its state directory, with its private keys. [`Client::checked_backup`] also
-    /// tells what it lacks.
+    /// Returns a backup of this node: a tar archive of its state directory, with its private keys. The text says which secrets of
+    /// services it lacks; `None`: it is complete.
     ///
     /// # Errors
     /// A problem `forbidden`. An error while reading means that the backup is not complete.
-    pub async fn backup(&self) -> Result<impl AsyncRead + Send + Unpin + use<>, ClientError> {
-        Ok(self.checked_backup().await?.0)
-    }
-
-    /// Returns a backup as [`Client::backup`] does, and a text that says which secrets of services it lacks; `None`: it is complete, or
-    /// the daemon is older than gossipd 0.4.0, and backs up no secrets.
-    ///
-    /// # Errors
-    /// As [`Client::backup`].
-    pub async fn checked_backup(&self) -> Result<(impl AsyncRead + Send + Unpin + use<>, Option<String>), ClientError> {
+    pub async fn backup(&self) -> Result<(impl AsyncRead + Send + Unpin + use<>, Option<String>), ClientError> {
         let opened = transport::open_stream(&self.server, Method::GET, "/v1/backup", None, self.limits);
         let archive = self.within(self.limits.cluster, opened).await?;
         let lacks =

@@ -19,9 +19,9 @@ use super::watch::{MemberTable, Notice, Update};
 use super::{Client, ClientError, Standing, milliseconds, percent_encode, query_of};
 use crate::api::watch::Values;
 use crate::api::{
-    AttachOutcome, AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks,
-    EndpointAcksQuery, EndpointFilter, Endpoints, EndpointsRequest, EndpointsResponse, LeaseLine, LeaseRequest,
-    Network, Networks, Offer, ReplaceRequest,
+    AttachRequest, AttachResponse, Attachment, CallRequest, Conflict, Endpoint, EndpointAcks, EndpointAcksQuery,
+    EndpointFilter, Endpoints, EndpointsRequest, EndpointsResponse, LeaseLine, LeaseRequest, Network, Networks, Offer,
+    ReplaceRequest,
 };
 use crate::record::NodeId;
 use crate::record::network::{EndpointId, NetworkId};
@@ -84,19 +84,6 @@ impl Client {
         request: &AttachRequest,
         wait: Option<Duration>,
     ) -> Result<AttachResponse, ClientError> {
-        Ok(self.attach_with_outcome(reference, request, wait).await?.response)
-    }
-
-    /// As [`Client::attach`], and tells whether the endpoints have come.
-    ///
-    /// # Errors
-    /// As [`Client::attach`].
-    pub async fn attach_with_outcome(
-        &self,
-        reference: &str,
-        request: &AttachRequest,
-        wait: Option<Duration>,
-    ) -> Result<AttachOutcome, ClientError> {
         let request = AttachRequest { wait: wait.map(milliseconds), ..request.clone() };
         self.write(Method::POST, &format!("/v1/networks/{}/attach", percent_encode(reference)), &request, wait).await
     }
@@ -116,22 +103,10 @@ impl Client {
     /// # Errors
     /// A problem `bad-request`, `not-found` (no such network), `not-in-cluster`.
     pub async fn endpoints(&self, filter: &EndpointFilter) -> Result<Endpoints, ClientError> {
-        self.list_endpoints(filter, false).await
-    }
-
-    /// Lists the usable endpoints that match. Of a service that has none, it lists the [last resort](Offer::LastResort), as DNS does.
-    ///
-    /// # Errors
-    /// As [`Client::endpoints`]. A daemon before 0.7.0 answers `bad-request`.
-    pub async fn endpoints_with_last_resort(&self, filter: &EndpointFilter) -> Result<Endpoints, ClientError> {
-        self.list_endpoints(filter, true).await
-    }
-
-    async fn list_endpoints(&self, filter: &EndpointFilter, last_resort: bool) -> Result<Endpoints, ClientError> {
         // Destructured without `..`, so that a new filter is not forgotten here.
-        let EndpointFilter { network, service, node, state, port, usable, near } = filter;
+        let EndpointFilter { network, service, node, state, port, usable, near, last_resort } = filter;
         let [usable, near, last_resort] =
-            &[*usable, *near, last_resort].map(|is_set| is_set.then(|| "true".to_owned()));
+            &[*usable, *near, *last_resort].map(|is_set| is_set.then(|| "true".to_owned()));
         let query = query_of([
             ("network", network),
             ("service", service),
@@ -243,15 +218,12 @@ impl Client {
     }
 
     /// Takes a lease again after its connection was lost. Endpoints that still exist keep their states, so an endpoint that an
-    /// operator has disabled stays disabled. With gossipd 0.5.0, this is the same as [`Client::lease`].
+    /// operator has disabled stays disabled.
     ///
     /// # Errors
     /// As [`Client::set_endpoints`].
     pub async fn renew_lease(&self, request: &LeaseRequest) -> Result<EndpointLease, ClientError> {
-        match self.open_lease("/v1/lease/renew", request).await {
-            Err(ClientError::Problem(problem)) if problem.status == 404 => self.lease(request).await,
-            renewed => renewed,
-        }
+        self.open_lease("/v1/lease/renew", request).await
     }
 
     async fn open_lease(&self, target: &str, request: &LeaseRequest) -> Result<EndpointLease, ClientError> {

@@ -7,7 +7,7 @@ impl Client {
     /// Returns the settings of the cluster, and whether this node is locked.
     ///
     /// # Errors
-    /// A problem `not-in-cluster`; `not-found` from gossipd 0.3.0.
+    /// A problem `not-in-cluster`.
     pub async fn settings(&self) -> Result<ClusterSettings, ClientError> {
         self.get("/v1/cluster/settings").await
     }
@@ -15,7 +15,7 @@ impl Client {
     /// Changes settings of the cluster.
     ///
     /// # Errors
-    /// A problem `bad-request`, `not-manager`, `not-in-cluster`, `forbidden`, `conflict` (a manager has an earlier version).
+    /// A problem `bad-request`, `not-manager`, `not-in-cluster`, `forbidden`.
     pub async fn change_settings(&self, request: &SettingsRequest) -> Result<ClusterSettings, ClientError> {
         self.post("/v1/cluster/settings", request, self.limits.cluster).await
     }
@@ -55,7 +55,7 @@ impl Client {
     /// Returns the key with which programs of this manager seal their data.
     ///
     /// # Errors
-    /// A problem `not-in-cluster`, `forbidden`; `not-found` from gossipd 0.3.0.
+    /// A problem `not-in-cluster`, `forbidden`.
     pub async fn data_key(&self) -> Result<DataKey, ClientError> {
         self.get("/v1/self/data-key").await
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::api::watch::{Line, View};
+use crate::api::watch::{Line, Synced, View};
 
 /// Whether a list can be trusted. Unless it is [`Standing::Current`], a node or endpoint that is missing or down may be running.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -15,23 +15,14 @@ pub enum Standing {
     NotSynced,
     /// No other node answers the daemon.
     Isolated,
-    /// The list is up to date. A daemon before 0.4.0 does not tell that it has not synced or is isolated.
+    /// The list is up to date.
     Current,
 }
 
 impl Standing {
-    /// What a line of a [`Feed`](super::Feed) says about it, if anything. `text` is the line as the daemon has sent it.
-    pub fn of_line(line: &Line, text: &[u8]) -> Option<Self> {
-        #[derive(serde::Deserialize)]
-        #[serde(tag = "type", rename_all = "kebab-case")]
-        enum Later {
-            View(View),
-        }
-        let view = match line {
-            Line::Synced(_) => serde_json::from_slice(text).unwrap_or_default(),
-            Line::Other => serde_json::from_slice(text).map(|Later::View(view)| view).ok()?,
-            _ => return None,
-        };
+    /// What a line of a [`Feed`](super::Feed) says about it, if anything.
+    pub const fn of_line(line: &Line) -> Option<Self> {
+        let (Line::Synced(Synced { view, .. }) | Line::View(view)) = line else { return None };
         Some(match view {
             View { joined: false, .. } => Self::NotSynced,
             View { isolated: true, .. } => Self::Isolated,

@@ -46,7 +46,7 @@ async fn each_method_sends_its_request() {
     let _ = client.member("a/b?ü").await;
     let _ = client.init(&InitRequest::default()).await;
     let _ = client.join(&join).await;
-    let _ = client.leave(&LeaveRequest { force: true }).await;
+    let _ = client.leave(&LeaveRequest { force: true, stay_out: false }).await;
     let _ = client.join_token(Role::Manager).await;
     let _ = client.join_tokens().await;
     let _ = client.rotate_token(Role::Worker, &RotateRequest { max_uses: Some(3), ..Default::default() }).await;

@@ -13,7 +13,7 @@ use crate::api::CallRequest;
 
 impl Client {
     /// [`Client::call`] with input: the program gets [`TWO_WAY_MARK`](crate::api::TWO_WAY_MARK), the request, and then all that is written
-    /// to the connection. Only managers can make such calls, and both nodes need gossipd 0.5.0 or later.
+    /// to the connection. Only managers can make such calls.
     ///
     /// # Errors
     /// See [`ClientError`].

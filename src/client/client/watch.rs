@@ -25,8 +25,8 @@ use tokio::time::{sleep, timeout};
 use super::transport::{self, Limits, LineStream, Server};
 use super::{ClientError, Standing, query_of};
 use crate::api::watch::{
-    Change, CloseReason, Closed, HEARTBEAT_DEFAULT_S, Hello, Item, Lagged, Line, Object, Progress, Topic, Values,
-    matches_labels, matches_status,
+    Change, CloseReason, Closed, HEARTBEAT_DEFAULT_S, Hello, Item, Lagged, Line, Object, Progress, Synced, Topic,
+    Values, matches_labels, matches_status,
 };
 use crate::api::{Attachment, Conflict, Endpoint, Member, ProblemKind, SpecEntry};
 use crate::record::{NodeId, Status};
@@ -282,7 +282,7 @@ impl Feed {
                     return Err(ClientError::Protocol(format!("the daemon's snapshot is larger than {limit} bytes")));
                 }
             }
-            Line::Synced(Progress { revision }) => {
+            Line::Synced(Synced { revision, .. }) => {
                 self.since = Some(*revision);
                 self.failures = 0;
                 self.is_failure_reported = false;
@@ -302,7 +302,7 @@ impl Feed {
                 }
                 .to_owned(),
             )),
-            Line::Other => {}
+            Line::View(_) | Line::Other => {}
         }
         Ok(FeedEvent::Line(line, text))
     }
@@ -477,8 +477,8 @@ impl UpdateBuilder {
     /// A list never counts as current while it is not: bad news comes first, and `synced` has its update before its standing.
     fn handle_event(&mut self, event: Result<FeedEvent, ClientError>) {
         let interruption = match event {
-            Ok(FeedEvent::Line(line, text)) => {
-                let standing = Standing::of_line(&line, &text);
+            Ok(FeedEvent::Line(line, _)) => {
+                let standing = Standing::of_line(&line);
                 let update = self.handle_line(line);
                 self.queued.extend(update.map(Notice::Update).map(Ok));
                 return self.set_standing(standing.unwrap_or(self.standing));
@@ -500,12 +500,12 @@ impl UpdateBuilder {
         match line {
             Line::Hello(_) => self.items = SnapshotItems::default(),
             Line::Item(Item { object }) => self.items.add(object),
-            Line::Synced(Progress { revision }) if self.feed.is_snapshot => {
+            Line::Synced(Synced { revision, .. }) if self.feed.is_snapshot => {
                 return Some(std::mem::take(&mut self.items).into_update(revision));
             }
-            Line::Synced(Progress { revision }) => return Some(Update::Resumed { revision }),
+            Line::Synced(Synced { revision, .. }) => return Some(Update::Resumed { revision }),
             Line::Change(change) => return Some(Update::Change(*change)),
-            Line::Heartbeat(_) | Line::Lagged(_) | Line::Closed(_) | Line::Other => {}
+            Line::Heartbeat(_) | Line::Lagged(_) | Line::Closed(_) | Line::View(_) | Line::Other => {}
         }
         None
     }
@@ -687,8 +687,7 @@ mod tests {
         };
         let views = [view("synced", false, false), view("view", true, false), view("later", false, true)];
         let first = hello(A, 7) + &views.concat() + &view("view", true, true);
-        // As a daemon of 0.3.0 answers.
-        let second = hello(A, 7) + &mark("synced", 7);
+        let second = hello(A, 7) + &view("synced", true, false);
         let answers = || fake_with_answers(vec![stream(&first), stream(&second)]).0;
         let (fake, mut table) = (answers(), MemberTable::default());
         let mut updates = subscription(&fake, WatchOptions::default()).await;

@@ -27,7 +27,7 @@ pub enum AgentRequest {
     Ping(bool),
     /// Which overlay networks do the containers of users need, also stopped containers? Answer: a list of their ids.
     Networks(()),
-    /// Which services do not run as wanted? Answer: the API's `ServicesReport`, without registered services.
+    /// Which services do not run as wanted? Answer: the API's `ServicesStatus`, without registered services.
     Services(()),
 }
 

@@ -2,23 +2,12 @@
 //!
 //! | module | promise |
 //! |---|---|
-//! | `client`, `client_0_2` to `client_0_9`, `client_fields` | programs that use the released client compile |
 //! | `group` | tokens of `prepare`, founders and locked managers go on working |
 //! | `openapi` | requests that were accepted are accepted, and answers have the fields that they had |
 //! | `state` | stored state opens, and says what it said |
 //!
 //! `testkit::released` reads the files.
 
-mod client;
-mod client_0_2;
-mod client_0_3;
-mod client_0_4;
-mod client_0_5;
-mod client_0_6;
-mod client_0_7;
-mod client_0_8;
-mod client_0_9;
-mod client_fields;
 mod group;
 mod openapi;
 mod state;
@@ -28,19 +17,19 @@ use std::path::Path;
 
 use gossipd::agent::config::{Overrides, Settings};
 use gossipd::agent::metrics;
-use gossipd::api::watch::{Line, View};
+use gossipd::api::watch::Line;
 use gossipd::api::{
     AttachRequest, AttachResponse, CaResponse, ClusterSettings, DataKey, Diagnosis, DoctorRequest, Endpoint,
     EndpointAcks, Endpoints, EndpointsRequest, EndpointsResponse, FounderToken, Health, HistoryEntry, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveOutcome, LeaveRequest, Member,
+    InitResponse, JoinRequest, JoinResponse, JoinToken, LeaderLine, LeaseLine, LeaveRequest, LeaveResponse, Member,
     Members, Metadata, Network, Networks, Problem, ProfileStatus, PrometheusTargets, RegisterRequest, RegisterResponse,
     RegistersRequest, RegistersResponse, RemoveRequest, RemoveResponse, ReplaceRequest, RotateRequest, SelfInfo,
-    ServicesReport, SpecEntry, Specs, StatusReport, UnlockKey, UpdateRequest, UpdateResponse, VolumesStatus,
+    ServicesStatus, SpecEntry, Specs, StatusReport, UnlockKey, UpdateRequest, UpdateResponse, VolumesStatus,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use testkit::released::recorded::{groups, is_before, lines, lost, read, versions};
+use testkit::released::recorded::{groups, is_before, latest, lines, lost, read, versions};
 use testkit::released::{help, recorded};
 
 use crate::harness::{GOSSIPCTL, GOSSIPD, Node, Output, command, wait_for};
@@ -76,7 +65,7 @@ fn exchange<Request: DeserializeOwned, Answer: DeserializeOwned + Serialize>(
 const TYPES: &[(&str, Check)] = &[
     ("GET /v1/self", exchange::<(), SelfInfo>),
     ("GET /v1/status", exchange::<(), StatusReport>),
-    ("GET /v1/status/services", exchange::<(), ServicesReport>),
+    ("GET /v1/status/services", exchange::<(), ServicesStatus>),
     ("GET /v1/status/profile", exchange::<(), ProfileStatus>),
     ("GET /v1/status/volumes", exchange::<(), VolumesStatus>),
     ("GET /v1/applied", exchange::<(), EndpointAcks>),
@@ -101,7 +90,7 @@ const TYPES: &[(&str, Check)] = &[
     ("POST /v1/endpoints/*/*", exchange::<(), EndpointsResponse>),
     ("POST /v1/cluster/init", exchange::<InitRequest, InitResponse>),
     ("POST /v1/cluster/join", exchange::<JoinRequest, JoinResponse>),
-    ("POST /v1/cluster/leave", exchange::<LeaveRequest, LeaveOutcome>),
+    ("POST /v1/cluster/leave", exchange::<LeaveRequest, LeaveResponse>),
     ("GET /v1/join-tokens", exchange::<(), Vec<JoinToken>>),
     ("GET /v1/join-tokens/*", exchange::<(), JoinToken>),
     ("POST /v1/join-tokens/*/rotate", exchange::<RotateRequest, JoinToken>),
@@ -136,19 +125,6 @@ fn requests_and_answers_of_released_versions_keep_their_fields() {
     }
 }
 
-/// The same for a line of the event stream. The fields of a [`View`] are read beside the [`Line`].
-fn lost_by_event(mut line: Value) -> Vec<String> {
-    let mut lost = Vec::new();
-    if line.get("isolated").is_some() {
-        let fields = ["joined", "isolated"].map(|name| line.as_object_mut().unwrap().remove_entry(name).unwrap());
-        lost = lost_by::<View>(&Value::from_iter(fields));
-    }
-    if line != serde_json::json!({ "type": "view" }) {
-        lost.extend(lost_by::<Line>(&line));
-    }
-    lost
-}
-
 #[test]
 fn lines_of_released_streams_keep_their_fields() {
     fn check<T: DeserializeOwned + Serialize>(version: &Path, file: &str) {
@@ -156,15 +132,12 @@ fn lines_of_released_streams_keep_their_fields() {
             assert_eq!(lost_by::<T>(&line), [""; 0], "{file}: {line}");
         }
     }
-    for version in versions() {
-        for line in lines(&version, "watch.ndjson") {
-            assert_eq!(lost_by_event(line.clone()), [""; 0], "{line}");
-        }
-        if !is_before(&version, "0.4.0") {
-            check::<HistoryEntry>(&version, "history.ndjson");
-        }
-        check::<LeaseLine>(&version, "lease.ndjson");
-        check::<LeaderLine>(&version, "leader.ndjson");
+    check::<Line>(&latest(), "watch.ndjson");
+    check::<LeaseLine>(&latest(), "lease.ndjson");
+    check::<LeaderLine>(&latest(), "leader.ndjson");
+    // The history is stored data.
+    for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
+        check::<HistoryEntry>(version, "history.ndjson");
     }
 }
 

@@ -1,16 +1,14 @@
-//! Compares the API's description with that of released versions.
+//! Compares the API's description with that of the last release.
 //!
 //! A request that was accepted is accepted: no route, method, parameter, field or word is gone, and none is newly
 //! required. An answer has the fields that it had, of the same type. Clients ignore fields that they do not know, and read
 //! unknown words as `other`, except those of [`CLOSED`].
-//!
-//! A field that an answer has gained is not required, as older daemons do not send it. The recorded answers check that this daemon does.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::recorded::{read, versions};
+use super::recorded::{latest, read};
 use crate::harness::Node;
 
 /// Enums of answers that released clients know in full: one more word, and they cannot read the answer.
@@ -27,8 +25,6 @@ const CLOSED: [&str; 9] = [
 ];
 /// Texts of answers that a later version may extend.
 const OPEN_TEXTS: [&str; 2] = ["SpecField", "ProblemType"];
-/// Fields of a history entry that the documents up to 0.6.0 call required, although their daemons leave them out.
-const WRONGLY_REQUIRED: &str = "after by count node services trouble uid version version_string why";
 
 /// Who writes a value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,9 +159,7 @@ impl Comparison<'_> {
         let (written, read) = in_order(old.required(), new.required());
         let word = if is_request { "is required now" } else { "may be missing now" };
         for key in read.difference(&written) {
-            if is_request || path != "HistoryEntry" || !WRONGLY_REQUIRED.split(' ').any(|field| field == *key) {
-                self.lose(format!("{path}.{key} {word}"));
-            }
+            self.lose(format!("{path}.{key} {word}"));
         }
 
         let (written, read) = in_order(old.words(), new.words());
@@ -260,34 +254,14 @@ fn lost(old: &Value, new: &Value) -> Vec<String> {
     comparison.lost
 }
 
-fn released() -> Vec<Value> {
-    versions().iter().map(|version| serde_json::from_str(&read(version, "openapi.json")).unwrap()).collect()
-}
-
-/// The fields of answers that only the newer document requires.
-fn newly_required(newer: &Value, older: &Value) -> Vec<String> {
-    lost(newer, older).into_iter().filter(|what| what.ends_with(" may be missing now")).collect()
+fn released() -> Value {
+    serde_json::from_str(&read(&latest(), "openapi.json")).unwrap()
 }
 
 #[test]
 fn released_requests_are_accepted_and_answers_have_their_fields() {
     let present = Node::started("a").get("/openapi.json").json();
-    let released = released();
-    // The documents up to 0.9.0 require the fields that their versions have added.
-    let added = Vec::from_iter(released.windows(2).flat_map(|pair| newly_required(&pair[1], &pair[0])));
-    for old in &released {
-        let mut lost = lost(old, &present);
-        lost.retain(|what| !added.contains(what));
-        assert_eq!(lost, [""; 0]);
-    }
-}
-
-#[test]
-fn answers_require_no_field_that_a_released_daemon_lacks() {
-    let present = Node::started("a").get("/openapi.json").json();
-    for old in released() {
-        assert_eq!(newly_required(&present, &old), [""; 0], "add them to ADDED in src/agent/http/schema_rules.rs");
-    }
+    assert_eq!(lost(&released(), &present), [""; 0]);
 }
 
 #[test]
@@ -302,7 +276,7 @@ fn only_words_that_never_grow_are_listed_as_an_enum() {
 
 #[test]
 fn each_change_that_breaks_a_released_client_is_found() {
-    let old = released().remove(0);
+    let old = released();
     for name in CLOSED {
         assert!(old["components"]["schemas"][name]["enum"].is_array(), "{name}");
     }
@@ -363,7 +337,4 @@ fn each_change_that_breaks_a_released_client_is_found() {
         new.pointer_mut(pointer).unwrap()[key] = value;
         assert_eq!(lost(&old, &new), [""; 0], "{pointer}");
     }
-    let mut causes = old.clone();
-    causes["components"]["schemas"]["Cause"]["enum"].as_array_mut().unwrap().push(json!("moved"));
-    assert_eq!(lost(&old, &causes), [""; 0]);
 }

@@ -28,7 +28,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gossipd::api::{ContainerService, ContainerState, ServicesReport, ServicesStatus};
+use gossipd::api::{ContainerService, ContainerState, ServicesStatus};
 use gossipd::client::Standing;
 use gossipd::record::Role;
 use tokio::time::{Instant, sleep};
@@ -145,14 +145,13 @@ impl Judge {
     }
 
     /// The section of `gossipctl status`.
-    pub(crate) fn report(&self) -> ServicesReport {
+    pub(crate) fn report(&self) -> ServicesStatus {
         let memory = self.memory();
         if let Some(doubt) = memory.doubt() {
-            return ServicesStatus::unknown(doubt).into();
+            return ServicesStatus::unknown(doubt);
         }
 
-        let mut report = ServicesReport::default();
-        report.not_judged = memory.unreadable.len();
+        let mut report = ServicesStatus { not_judged: memory.unreadable.len(), ..ServicesStatus::default() };
         let unreadable = |name: &String| ContainerService::new(name.clone(), ContainerState::Unknown, 0, 0, false);
         let mut containers: Vec<_> = memory.unreadable.iter().map(unreadable).collect();
         for service in memory.services.values() {
@@ -177,6 +176,6 @@ impl Judge {
     /// The counts and the rows of [`Self::report`].
     #[cfg(test)]
     pub(crate) fn status(&self) -> ServicesStatus {
-        self.report().into()
+        ServicesStatus { containers: None, ..self.report() }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct BackupArgs {
 pub(crate) async fn run(socket: &Path, BackupArgs { file }: BackupArgs) -> Result<Outcome, Failure> {
     let name = file.display();
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("no backup in {name}: {error}"));
-    let (archive, lacks) = Client::connect(socket).await?.checked_backup().await?;
+    let (archive, lacks) = Client::connect(socket).await?.backup().await?;
     let mut new = NewFile::create(&file, 0o600).map_err(failed)?;
     copy(archive, new.file()).await.and_then(|()| new.finish()).map_err(failed)?;
     let mut outcome = Outcome::default();

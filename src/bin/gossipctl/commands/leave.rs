@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 
 use super::ca;
-use crate::api::LeaveOptions;
+use crate::api::LeaveRequest;
 use crate::client::Client;
 use crate::output::{Failure, Outcome};
 use crate::record::Availability;
@@ -25,9 +25,7 @@ pub(crate) struct LeaveArgs {
 pub(crate) async fn run(socket: &Path, args: &LeaveArgs) -> Result<Outcome, Failure> {
     let client = Client::connect(socket).await?;
     let before = client.status().await.ok().map(|report| report.cluster);
-    let mut options = LeaveOptions::default();
-    (options.force, options.stay_out) = (args.force, args.stay_out);
-    let answer = client.leave_with(&options).await?;
+    let answer = client.leave(&LeaveRequest { force: args.force, stay_out: args.stay_out }).await?;
     if args.stay_out && matches!(before, Some(None)) {
         return Ok(Outcome::data("This node is in no cluster, and does not join by itself.\n"));
     }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::{or_dash, printable, table};
 
-use crate::api::{AttachOutcome, AttachRequest, Network};
+use crate::api::{AttachRequest, Network};
 use crate::client::Client;
 use crate::complete;
 use crate::names::unconfirmed;
@@ -75,10 +75,9 @@ pub(crate) async fn run(socket: &Path, command: NetworkCommand) -> Result<Outcom
         NetworkCommand::Attach(AttachArgs { name, data_path_addr, mac, waiting, network }) => {
             let request = AttachRequest { name, data_path_addr, mac, wait: None };
             let client = Client::connect(socket).await?;
-            let AttachOutcome { response: answer, complete, .. } =
-                client.attach_with_outcome(&network, &request, waiting.wait).await?;
+            let answer = client.attach(&network, &request, waiting.wait).await?;
             let mut outcome = Outcome::data(format!("{}\n", answer.network.id));
-            if complete == Some(false) {
+            if !answer.complete {
                 outcome.warnings.push(format!(
                     "this node is attached to {network}, but does not have all of its endpoints yet; repeat the command to wait for them"
                 ));

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::api::{
     ClusterStatus, Degraded, EndpointFilter, FindingCode, Member, MemberFilter, NodeCounts, ProfileStatus,
-    ServicesReport, ServicesStatus, StatusReport, Upgrade, VolumeTrouble,
+    ServicesStatus, StatusReport, Upgrade, VolumeTrouble,
 };
 use crate::client::Client;
 use crate::names::first_names;
@@ -51,8 +51,7 @@ pub(crate) struct StatusArgs {
 struct Whole<'a> {
     #[serde(flatten)]
     report: &'a StatusReport,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    services: Option<&'a ServicesReport>,
+    services: &'a ServicesStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     profile: Option<&'a ProfileStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,8 +91,7 @@ impl Noted {
 pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Failure> {
     let client = Client::connect(socket).await?;
     let report = client.status().await?;
-    let services = services::ask(&client, args.services).await;
-    // A daemon of an earlier version does not tell.
+    let services = services::ask(&client).await;
     let profile = client.profile().await.ok();
     let noted = Noted::ask(&client).await;
     let out = match args.format {
@@ -103,7 +101,7 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
             let volume_troubles = volumes.and_then(|status| status.volume_troubles);
             json(&Whole {
                 report: &report,
-                services: services.as_ref(),
+                services: &services,
                 profile: profile.as_ref(),
                 volume_troubles,
                 noted: &noted,
@@ -112,11 +110,11 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
         TextFormat::Text => {
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
             let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
-            let section = services.as_ref().map(|status| services::section(status, !report.findings.is_empty()));
-            text(&report, is_locked, profile.as_ref(), &disabled(&client).await, &noted) + &section.unwrap_or_default()
+            let section = services::section(&services, !report.findings.is_empty());
+            text(&report, is_locked, profile.as_ref(), &disabled(&client).await, &noted) + &section
         }
     };
-    let counted = services.filter(|_| args.services).and_then(|report| ServicesStatus::from(report).severity());
+    let counted = if args.services { services.severity() } else { None };
     let findings_exit = findings::exit_for(report.findings.iter().map(|finding| finding.severity).chain(counted));
     Ok(Outcome { out, findings_exit, ..Outcome::default() })
 }

@@ -15,6 +15,11 @@ pub fn versions() -> Vec<PathBuf> {
     versions
 }
 
+/// The folder of the last release. Only it has help texts, metrics, an OpenAPI document and lines of streams.
+pub fn latest() -> PathBuf {
+    versions().pop().unwrap()
+}
+
 /// As text, 0.10.0 would come before 0.9.0.
 fn numbers(version: &str) -> Vec<u32> {
     version.split('.').map(|number| number.parse().unwrap()).collect()

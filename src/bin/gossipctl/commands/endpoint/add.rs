@@ -25,7 +25,6 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-use super::check_agents;
 use super::retire::DISABLE_DEADLINE;
 use crate::api::{
     CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_RISE_DEFAULT, CHECK_TIMEOUT_DEFAULT,
@@ -188,7 +187,6 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         warn(&warning);
     }
     let client = Client::connect(socket).await?;
-    check_agents(&client, std::slice::from_ref(&spec)).await?;
     if command.is_empty() && check_command.is_none() {
         let replaced = replaced_ports(&client, network, &spec).await;
         let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
@@ -363,13 +361,7 @@ async fn keep_lease(
 async fn report(client: &Client, id: EndpointId, result: Result<(), String>) -> Result<EndpointsResponse, ClientError> {
     let id = id.to_string();
     let Err(reason) = result else { return client.change_endpoint(&id, None, EndpointAction::Pass, None).await };
-    match client.fail_endpoint(&id, &reason).await {
-        // A daemon before 0.3.0 takes no reason.
-        Err(ClientError::Problem(problem)) if problem.status == 400 => {
-            client.change_endpoint(&id, None, EndpointAction::Fail, None).await
-        }
-        reported => reported,
-    }
+    client.fail_endpoint(&id, &reason).await
 }
 
 impl CommandCheck {

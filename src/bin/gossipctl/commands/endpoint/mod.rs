@@ -11,9 +11,8 @@ use std::path::Path;
 
 use clap::Subcommand;
 
-use crate::api::{EndpointSpec, MemberFilter, PUBLISH_ADDRESS_LABEL, check_publish_agents};
-use crate::client::{Client, EndpointAction};
-use crate::output::{Exit, Failure, Outcome};
+use crate::client::EndpointAction;
+use crate::output::{Failure, Outcome};
 
 /// Commands of `gossipctl endpoint`.
 #[derive(Debug, Subcommand)]
@@ -47,13 +46,4 @@ pub(crate) async fn run(socket: &Path, command: EndpointCommand) -> Result<Outco
         EndpointCommand::Rm(args) => change::run(socket, EndpointAction::Remove, args).await,
         EndpointCommand::Inspect(args) => inspect::run(socket, args).await,
     }
-}
-
-/// Refuses endpoints whose published ports would have more addresses on some nodes than they say.
-async fn check_agents(client: &Client, endpoints: &[EndpointSpec]) -> Result<(), Failure> {
-    if !endpoints.iter().any(|endpoint| endpoint.labels.contains_key(PUBLISH_ADDRESS_LABEL)) {
-        return Ok(());
-    }
-    let listed = client.members(&MemberFilter::default()).await?;
-    check_publish_agents(listed.members.iter()).map_err(|message| Failure::new(Exit::Failed, message))
 }

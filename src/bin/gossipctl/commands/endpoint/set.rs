@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::check_agents;
 use crate::api::{EndpointSpec, EndpointsRequest, EndpointsResponse, Port, Service};
 use crate::client::Client;
 use crate::names::unconfirmed;
@@ -92,7 +91,6 @@ pub(crate) async fn run(socket: &Path, args: SetArgs) -> Result<Outcome, Failure
         None => vec![spec(endpoint)?],
     };
     let client = Client::connect(socket).await?;
-    check_agents(&client, &set).await?;
     let request = EndpointsRequest { set, ..EndpointsRequest::default() };
     let EndpointsResponse { endpoints, seen } = client.set_endpoints(&network, &request, wait).await?;
     let mut outcome = Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());

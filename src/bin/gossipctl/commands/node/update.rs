@@ -266,7 +266,7 @@ async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String>
         return None;
     }
     // The drain itself has succeeded, also if this question fails.
-    let report = client.services_report().await.ok()?;
+    let report = client.services_status().await.ok()?;
     let is_concerned = |service: &&RegisteredService| service.drained.iter().any(|node| drained.contains(node));
     let unserved = [RegisteredState::Drained, RegisteredState::Down].map(|state| services::in_state(&report, state));
     let names: Vec<_> = unserved.into_iter().flatten().filter(is_concerned).map(|service| &service.name).collect();

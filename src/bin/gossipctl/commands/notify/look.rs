@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::api::{ContainerService, Finding, FindingCode, Member, RegisteredService, ServicesReport};
+use crate::api::{ContainerService, Finding, FindingCode, Member, RegisteredService, ServicesStatus};
 use crate::record::{Availability, NodeId, Role, Status};
 
 /// After its start, a daemon lists the members that only its disk knows within this time.
@@ -40,7 +40,7 @@ pub(super) struct Look {
     pub well_for: Duration,
     pub findings: Vec<Finding>,
     pub members: BTreeMap<NodeId, Member>,
-    pub services: ServicesReport,
+    pub services: ServicesStatus,
     /// The names of all services of containers, also while the agent does not answer. Only a notifier that has just restarted asks for them.
     pub stored_services: Vec<String>,
 }

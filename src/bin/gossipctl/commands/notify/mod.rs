@@ -170,7 +170,7 @@ async fn ask(socket: &Path, with_names: bool) -> Result<Answers, String> {
         if look.standing.is_in_cluster() {
             let members = client.members(&MemberFilter::default()).await?.members;
             look.members = members.into_iter().map(|member| (member.id, member)).collect();
-            look.services = client.services_report().await?;
+            look.services = client.services_status().await?;
             if with_names {
                 look.stored_services = stored_services(&client).await?;
             }

@@ -29,7 +29,7 @@ impl<'a> Confirmation<'a> {
         let mut hasher = DefaultHasher::new();
         path::absolute(output).as_deref().unwrap_or(output).hash(&mut hasher);
         let name = format!("render-{:016x}", hasher.finish());
-        client.report_applied_as(&name, Some(0)).await?;
+        client.report_applied(&name, Some(0)).await?;
         Ok(Self { client, name })
     }
 
@@ -39,13 +39,13 @@ impl<'a> Confirmation<'a> {
         loop {
             let revision = *applied.borrow_and_update();
             // The event stream warns of a daemon that is away.
-            let _ = self.client.report_applied_as(&self.name, Some(revision)).await;
+            let _ = self.client.report_applied(&self.name, Some(revision)).await;
             let _ = timeout(INTERVAL, applied.changed()).await;
         }
     }
 
     /// Ends the wait for this file. If the daemon is away, the report expires.
     pub(super) async fn end(&self) {
-        let _ = self.client.report_applied_as(&self.name, None).await;
+        let _ = self.client.report_applied(&self.name, None).await;
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use crate::api::watch::{Cause, Change, Hello, Item, Line, Object, Progress, Topic, Values};
+use crate::api::watch::{Cause, Change, Hello, Item, Line, Object, Synced, Topic, Values};
 
 /// Identifies an object. The text has the ids that belong together.
 type Key = (Topic, String);
@@ -39,12 +39,12 @@ impl ToldState {
                     snapshot.insert(key, object.clone());
                 }
             }
-            Line::Synced(Progress { revision }) => {
+            Line::Synced(Synced { revision, .. }) => {
                 let Some(snapshot) = self.snapshot.take() else { return Vec::new() };
                 return self.replace(snapshot, *revision);
             }
             Line::Change(change) => return vec![self.change(change)],
-            Line::Heartbeat(_) | Line::Lagged(_) | Line::Closed(_) | Line::Other => {}
+            Line::Heartbeat(_) | Line::Lagged(_) | Line::Closed(_) | Line::View(_) | Line::Other => {}
         }
         Vec::new()
     }
@@ -170,7 +170,7 @@ mod tests {
         known.expect_snapshot();
         let node = members.first().map(|member| member.id).unwrap();
         let hello = Line::Hello(Hello { node, version: String::new(), joined, oldest: 1, revision: 7 });
-        let synced = Line::Synced(Progress { revision: 7 });
+        let synced = Line::Synced(Synced { revision: 7, ..Synced::default() });
         let lines = std::iter::once(hello).chain(members.iter().map(item)).chain([synced]);
         let changes: Vec<_> = lines.flat_map(|line| known.add(&line)).collect();
         let statuses = |change: Change| match change.values {

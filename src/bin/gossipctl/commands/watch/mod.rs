@@ -271,8 +271,7 @@ async fn print_stream(
             warn("reconnected");
         }
         // JSON has it in the line itself.
-        if let (StreamFormat::Text, Some(new)) = (format, Standing::of_line(&line, &raw).filter(|new| *new != standing))
-        {
+        if let (StreamFormat::Text, Some(new)) = (format, Standing::of_line(&line).filter(|new| *new != standing)) {
             standing = new;
             warn(&standing.to_string());
         }
@@ -309,7 +308,7 @@ fn as_new(Item { object }: &Item) -> Change {
 mod tests {
     use super::*;
     use crate::api::ProblemKind;
-    use crate::api::watch::{Object, Progress};
+    use crate::api::watch::{Object, Synced};
     use crate::fake::{FakeDaemon, fake_with_answers, refusal, stream};
     use crate::testing::members;
 
@@ -337,8 +336,9 @@ mod tests {
     #[tokio::test]
     async fn ndjson_format_prints_the_lines_unmodified() {
         let new = members().pop();
-        let sent =
-            hello() + &lines(&[Line::Synced(Progress { revision: 7 }), change(8, None, new)]) + "{\"type\":\"new\"}\n";
+        let sent = hello()
+            + &lines(&[Line::Synced(Synced { revision: 7, ..Synced::default() }), change(8, None, new)])
+            + "{\"type\":\"new\"}\n";
         // The second connection gets a final error, which ends the stream.
         let refused = refusal(&ProblemKind::Forbidden.problem("no"));
         let (fake, _) = fake_with_answers(vec![stream(&sent), refused]);

@@ -150,7 +150,7 @@ fn member_diff(old: Option<&Member>, new: Option<&Member>) -> String {
 
 /// Text of a change of an attachment.
 fn attachment_text(names: &Names, old: Option<&Attachment>, new: Option<&Attachment>) -> Option<String> {
-    let Attachment { network, name, node, data_path_addr, mac: _, owner_down_since } = new.or(old)?;
+    let Attachment { network, name, node, data_path_addr, mac: _, owner_down_since, complete: _ } = new.or(old)?;
     let what = match (old, new) {
         (None, Some(_)) => "attached",
         (Some(_), None) => "detached",
