@@ -19,7 +19,6 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Serde, Value};
 use minijinja::{Environment, UndefinedBehavior, machinery};
 
-use self::conditions::MissingAnd;
 pub(crate) use self::context::{Context, LastResort, Listed};
 use self::substitutes::Selectors;
 use crate::options::read_file;
@@ -41,8 +40,6 @@ const BUILT_IN: [(&str, &str); 4] = [
 pub(crate) struct Template {
     environment: Environment<'static>,
     name: String,
-    /// The name of the same template with [`MissingAnd::None`], if that differs.
-    second_try: Option<String>,
     last_resort: LastResort,
     selectors: Selectors,
 }
@@ -89,16 +86,10 @@ impl Template {
         };
         let selectors = Selectors::of(text, syntax.clone());
         let tree = machinery::parse(text, name, syntax).map_err(parsed)?;
-        let [first, second] =
-            [MissingAnd::Undefined, MissingAnd::None].map(|and| conditions::rewrite(text, &tree, and));
-        let second_try = (second != first).then(|| format!("{name}, second try"));
-        environment.add_template_owned(name.to_owned(), first).map_err(parsed)?;
-        if let Some(name) = &second_try {
-            environment.add_template_owned(name.clone(), second).map_err(parsed)?;
-        }
+        environment.add_template_owned(name.to_owned(), conditions::rewrite(text, &tree)).map_err(parsed)?;
         // Any other template would send the traffic of the whole service to a suspect.
         let last_resort = if text.contains(TAGS_LABEL) { LastResort::PerTag } else { LastResort::PerService };
-        Ok(Self { environment, name: name.to_owned(), second_try, last_resort, selectors })
+        Ok(Self { environment, name: name.to_owned(), last_resort, selectors })
     }
 
     pub(crate) const fn last_resort(&self) -> LastResort {
@@ -108,10 +99,8 @@ impl Template {
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
         let adapted = context.adapted_to(&self.selectors);
         let variables = slips::with_records(Value::from(Serde(adapted.as_ref().unwrap_or(context))));
-        let render = |name: &str| self.environment.get_template(name)?.render(variables.clone());
-        render(&self.name).or_else(|error| {
-            self.second_try.as_deref().and_then(|name| render(name).ok()).ok_or_else(|| invalid(&error))
-        })
+        let template = self.environment.get_template(&self.name);
+        template.and_then(|template| template.render(variables)).map_err(|error| invalid(&error))
     }
 }
 
@@ -422,14 +411,21 @@ mod tests {
     }
 
     #[test]
-    fn missing_label_before_and_is_absent_for_default_and_else_none() {
+    fn missing_label_before_and_is_absent_for_default_and_else_an_error() {
         for (text, expected) in [
             ("{{ (n.labels.rack and n.labels.rack ~ '.lan') | default('lan') }}", "lan"),
             ("{% set v = n.labels.rack and 1 %}{{ v | default('lan') if n.labels.rack != 'x' }}", "lan"),
-            ("{% for _ in n.labels.racks and n.labels.racks.split(',') %}{% else %}no rack{% endfor %}", "no rack"),
-            ("{{ n.labels.rack and 1 }}", "None"),
+            (
+                "{% for _ in (n.labels.racks and n.labels.racks.split(',')) or [] %}{% else %}no rack{% endfor %}",
+                "no rack",
+            ),
         ] {
             assert_eq!(rendered(text).as_deref(), Ok(expected), "{text}");
+        }
+        for text in
+            ["{{ n.labels.rack and 1 }}", "{% for _ in n.labels.racks and n.labels.racks.split(',') %}{% endfor %}"]
+        {
+            assert!(rendered(text).unwrap_err().contains("undefined"), "{text}");
         }
     }
 }

@@ -17,19 +17,10 @@ use minijinja::machinery::ast::{BinOpKind, CallArg, Expr, Macro, Stmt, UnaryOpKi
 
 use super::slips::asks_for_existence;
 
-/// What `a and b` gives if `a` is missing.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MissingAnd {
-    /// As in MiniJinja.
-    Undefined,
-    /// As in gossipd 0.8.0, whose templates may print the result or loop over it. This can change a text, as `default` keeps `none`.
-    None,
-}
-
 /// The text with the edits. `tree` is the parsed text.
-pub(super) fn rewrite(text: &str, tree: &Stmt<'_>, missing_and: MissingAnd) -> String {
+pub(super) fn rewrite(text: &str, tree: &Stmt<'_>) -> String {
     let set = BTreeSet::from(["caller".to_owned(), "loop".to_owned()]);
-    let mut rewriter = Rewriter { text, missing_and, set, edits: Vec::new() };
+    let mut rewriter = Rewriter { text, set, edits: Vec::new() };
     // A loop or a macro can use a variable above the line that sets it. So the first walk only collects the variables.
     rewriter.statement(tree);
     rewriter.edits.clear();
@@ -67,7 +58,6 @@ struct Edit {
 
 struct Rewriter<'a> {
     text: &'a str,
-    missing_and: MissingAnd,
     /// The variables that any line of the template sets.
     set: BTreeSet<String>,
     edits: Vec<Edit>,
@@ -299,7 +289,6 @@ impl Rewriter<'_> {
             In => (Use::Compared, Use::Searched),
             // A missing left side is the result.
             ScAnd if matches!(usage, Use::Optional | Use::Compared | Use::Searched) => (usage, usage),
-            ScAnd if self.missing_and == MissingAnd::None => (Use::Compared, usage),
             ScOr if usage == Use::Optional => (usage, usage),
             ScAnd | ScOr => (Use::Tested, usage),
             Add | Sub | Mul | Div | FloorDiv | Rem | Pow | Concat => (Use::Plain, Use::Plain),
