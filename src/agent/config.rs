@@ -126,8 +126,6 @@ pub(super) enum ChosenProfile {
     Patient,
     /// The configuration names another profile.
     Named(Profile),
-    /// The configuration names no profile, and sets this time-out. Its writer has fitted it to `lan`, the default up to 0.6.0.
-    LanForTimeout(&'static str),
 }
 
 impl ChosenProfile {
@@ -138,26 +136,24 @@ impl ChosenProfile {
             _ => name.parse().map(Self::Named).map_err(|_| "expected patient, lan, wan or local"),
         })?;
 
-        Ok(named.or_else(|| file.protocol.first_timeout().map(Self::LanForTimeout)).unwrap_or(Self::Patient))
+        Ok(named.unwrap_or(Self::Patient))
     }
 
     /// What `status` says of it.
     pub(super) fn status(self) -> ProfileStatus {
-        let (name, selected_by) = match self {
-            Self::Patient => ("patient", None),
-            Self::Named(Profile::Lan) => ("lan", None),
-            Self::Named(Profile::Wan) => ("wan", None),
-            Self::Named(Profile::Local) => ("local", None),
-            Self::LanForTimeout(key) => ("lan", Some(format!("protocol.{key}"))),
+        let name = match self {
+            Self::Patient => "patient",
+            Self::Named(Profile::Lan) => "lan",
+            Self::Named(Profile::Wan) => "wan",
+            Self::Named(Profile::Local) => "local",
         };
-        ProfileStatus { name: name.to_owned(), selected_by }
+        ProfileStatus { name: name.to_owned(), selected_by: None }
     }
 
     const fn protocol(self) -> Protocol {
         match self {
             Self::Patient => Protocol::patient(),
             Self::Named(profile) => profile.protocol(),
-            Self::LanForTimeout(_) => Protocol::lan(),
         }
     }
 }
@@ -323,7 +319,7 @@ macro_rules! protocol_table {
                     }
                 )+
                 if profile == ChosenProfile::Named(Profile::Wan) {
-                    // Up to 0.2.0, this profile had longer times, and files that fitted them have to be valid.
+                    // A file may shorten the period of this profile without naming the round trips.
                     protocol.probe_rtt = protocol.probe_rtt.min(protocol.probe_period - Duration::from_millis(1));
                     protocol.probe_rtt_min = protocol.probe_rtt_min.min(protocol.probe_rtt);
                 }
@@ -367,24 +363,6 @@ protocol_table! {
     rejoin_interval_ms: u64 = rejoin_interval in from_millis, 50, 600_000;
     left_retention_s: u64 = left_retention in from_secs, 1, 31_536_000;
     down_retention_s: u64 = down_retention in from_secs, 1, 31_536_000;
-}
-
-impl ProtocolTable {
-    /// The first key that sets a time of the failure detector, and that a file for the former default `lan` may have.
-    fn first_timeout(&self) -> Option<&'static str> {
-        let timeouts = [
-            ("probe_period_ms", self.probe_period_ms),
-            ("probe_rtt_min_ms", self.probe_rtt_min_ms),
-            ("probe_rtt_ms", self.probe_rtt_ms),
-            ("indirect_probe_timeout_ms", self.indirect_probe_timeout_ms),
-            ("suspect_timeout_ms", self.suspect_timeout_ms),
-            ("refused_timeout_ms", self.refused_timeout_ms),
-            ("unresponsive_timeout_ms", self.unresponsive_timeout_ms),
-            ("alone_timeout_ms", self.alone_timeout_ms),
-            ("isolated_after_ms", self.isolated_after_ms),
-        ];
-        timeouts.into_iter().find(|(_, given)| given.is_some()).map(|(key, _)| key)
-    }
 }
 
 /// Values from the command line and the environment. Flags have overridden environment variables already.
@@ -825,7 +803,7 @@ mod tests {
     }
 
     #[test]
-    fn profile_is_patient_unless_the_configuration_names_another_or_sets_a_timeout() {
+    fn profile_is_patient_unless_the_configuration_names_another() {
         let (patient, lan) = (Protocol::patient(), Protocol::lan());
         let suspect_timeout = Duration::from_secs(1);
         for (text, expected) in [
@@ -834,17 +812,10 @@ mod tests {
             ("profile = 'lan'", lan.clone()),
             ("protocol.fanout = 4", Protocol { fanout: 4, ..patient.clone() }),
             ("protocol.down_after_ms = 1000", Protocol { late_answer: suspect_timeout, ..patient.clone() }),
-            ("protocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..lan }),
-            ("profile = 'patient'\nprotocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..patient }),
+            ("protocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..patient }),
+            ("profile = 'lan'\nprotocol.suspect_timeout_ms = 1000", Protocol { suspect_timeout, ..lan }),
         ] {
             assert_eq!(build(text).unwrap().protocol, expected, "{text}");
-        }
-
-        let file: File = toml::from_str("protocol.down_after_ms = 10500").unwrap();
-        assert_eq!(ChosenProfile::of(&file, &Overrides::default()).unwrap(), ChosenProfile::Patient);
-        for key in PROTOCOL_KEYS.iter().filter(|key| key.ends_with("_timeout_ms")) {
-            let file: File = toml::from_str(&format!("protocol.{key} = 1000")).unwrap();
-            assert_eq!(ChosenProfile::of(&file, &Overrides::default()).unwrap(), ChosenProfile::LanForTimeout(key));
         }
     }
 

@@ -101,7 +101,7 @@ struct RunArgs {
     /// Port for addresses without one; 0: chosen by the system [default: 7946]
     #[arg(long, value_name = "PORT", env = "GOSSIPD_PORT")]
     port: Option<u16>,
-    /// Set of protocol constants: patient, lan, wan or local [default: patient; lan if the configuration sets a time-out]
+    /// Set of protocol constants: patient, lan, wan or local [default: patient]
     #[arg(long, value_name = "NAME", env = "GOSSIPD_PROFILE")]
     profile: Option<String>,
     /// On SIGTERM, stop (the daemon will be restarted) or leave (leave the cluster first) [default: stop]

@@ -65,7 +65,7 @@ pub struct ProfileStatus {
     /// `patient`, `lan`, `wan` or `local`.
     #[cfg_attr(feature = "schema", schema(value_type = schema::ShortText))]
     pub name: String,
-    /// The time-out that has selected `lan`, as the configuration names no profile. Otherwise `null`.
+    /// Always `null`: only the key `profile` selects a profile.
     pub selected_by: Option<String>,
 }
 

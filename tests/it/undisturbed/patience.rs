@@ -87,21 +87,12 @@ fn node_of_the_released_version_decides_and_all_return() {
 }
 
 #[test]
-fn status_says_that_a_timeout_has_selected_lan_until_the_configuration_names_a_profile() {
+fn timeout_in_the_configuration_keeps_the_default_profile() {
     let timeout = "protocol.suspect_timeout_ms = 500";
-    let line = "Profile:    lan, as the configuration sets protocol.suspect_timeout_ms and no profile";
-    for (config, name, has_line) in [
-        (String::new(), "patient", false),
-        (timeout.to_owned(), "lan", true),
-        (format!("profile = 'patient'\n{timeout}"), "patient", false),
-    ] {
+    for (config, name) in [(timeout.to_owned(), "patient"), (format!("profile = 'lan'\n{timeout}"), "lan")] {
         let mut node = Node::new("one").with_profile("").with_config(&config);
         node.start();
         node.init();
-
-        // It is no finding: scripts that check the exit code go on working.
-        let text = node.ctl(&["status"]).ok();
-        assert_eq!((text.contains(line), text.contains("Profile:")), (has_line, has_line), "{text}");
         assert_eq!(node.get("/v1/status/profile").json()["name"], name);
     }
 }

@@ -111,7 +111,7 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
             let has_locked = report.findings.iter().any(|finding| finding.code == FindingCode::ManagerLocked);
             let is_locked = has_locked && client.settings().await.is_ok_and(|settings| settings.locked);
             let section = services::section(&services, !report.findings.is_empty());
-            text(&report, is_locked, profile.as_ref(), &disabled(&client).await, &noted) + &section
+            text(&report, is_locked, &disabled(&client).await, &noted) + &section
         }
     };
     let counted = if args.services { services.severity() } else { None };
@@ -139,13 +139,7 @@ async fn disabled(client: &Client) -> Vec<String> {
     names
 }
 
-fn text(
-    report: &StatusReport,
-    is_locked: bool,
-    profile: Option<&ProfileStatus>,
-    disabled: &[String],
-    noted: &Noted,
-) -> String {
+fn text(report: &StatusReport, is_locked: bool, disabled: &[String], noted: &Noted) -> String {
     let StatusReport { id, hostname, version, state: _, cluster, findings } = report;
     let mut out = String::new();
     let mut line = |name: &str, value: &str| out.push_str(&format!("{name:12}{}\n", printable(value)));
@@ -163,12 +157,6 @@ fn text(
                 line("Versions:", &format!("upgrade in progress: {nodes} of {total} nodes run {version}"));
             }
         }
-    }
-    if let Some(ProfileStatus { name, selected_by: Some(key) }) = profile {
-        line(
-            "Profile:",
-            &format!("{name}, as the configuration sets {key} and no profile (the default is \"patient\")"),
-        );
     }
     if !noted.drained_nodes.is_empty() {
         let count = noted.drained_nodes.len();
@@ -218,7 +206,7 @@ mod tests {
 
     #[test]
     fn status_of_a_healthy_cluster() {
-        insta::assert_snapshot!(text(&report(), false, None, &[], &Noted::default()), @"
+        insta::assert_snapshot!(text(&report(), false, &[], &Noted::default()), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -234,7 +222,7 @@ mod tests {
         let mut report = report();
         report.cluster.as_mut().unwrap().upgrade = Some(Upgrade { version: "0.2.0".to_owned(), nodes: 3, total: 5 });
         assert!(
-            text(&report, false, None, &[], &Noted::default())
+            text(&report, false, &[], &Noted::default())
                 .contains("\nVersions:   upgrade in progress: 3 of 5 nodes run 0.2.0\n")
         );
     }
@@ -248,7 +236,7 @@ mod tests {
         ]))
         .unwrap();
         report.cluster.as_mut().unwrap().nodes.down = 1;
-        insta::assert_snapshot!(text(&report, false, None, &[], &Noted::default()), @"
+        insta::assert_snapshot!(text(&report, false, &[], &Noted::default()), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Address:    10.130.27.208:7946
         Role:       worker, active
@@ -272,7 +260,7 @@ mod tests {
             "what": "this node is in no cluster", "remedy": "run 'gossipctl init'",
         }]);
         let report = StatusReport { cluster: None, findings: serde_json::from_value(findings).unwrap(), ..report() };
-        insta::assert_snapshot!(text(&report, false, None, &[], &Noted::default()), @"
+        insta::assert_snapshot!(text(&report, false, &[], &Noted::default()), @"
         Node:       swarm2 (2kg2t2k8m82luzxr3e76dnooo), gossipd 0.1.0
         Cluster:    none
         Findings:   0 problems, 1 warning
