@@ -28,7 +28,6 @@ groups:
           description: "'gossipctl members --filter status=down' lists them."
       - alert: GossipdMembersDiffer
         # Compares the nodes with one cluster id, whatever labels their targets have.
-        # Daemons before 0.8.0 have no id. The part after `or` compares them with the targets that have the same labels.
         expr: >
           max without (instance, node, status) (
             gossipd_members{status="ready"} * ignoring (status, cluster_id) group_left (cluster_id) gossipd_cluster_info
@@ -36,13 +35,6 @@ groups:
           and on (cluster_id) (
             max by (cluster_id) (gossipd_members{status="ready"} * ignoring (status, cluster_id) group_left (cluster_id) gossipd_cluster_info)
             != min by (cluster_id) (gossipd_members{status="ready"} * ignoring (status, cluster_id) group_left (cluster_id) gossipd_cluster_info)
-          )
-          or ignoring (cluster_id) (
-            max without (instance, node, status) (gossipd_members{status="ready"})
-            != min without (instance, node, status) (gossipd_members{status="ready"})
-            and count without (instance, node, status) (
-              gossipd_members{status="ready"} unless ignoring (status, cluster_id) gossipd_cluster_info
-            )
           )
         for: 5m
         labels: { severity: warning }

@@ -92,7 +92,7 @@ class Cluster:
     def network(self, name: str) -> str | None:
         """The id of a network, once this node is attached to it and can trust its endpoints."""
         for row in self.all("networks"):
-            # A daemon before 0.8.0 has no field `complete`.
+            # The network `host` has no field `complete`.
             if self.is_trusted and (row["name"], row["node"]) == (name, self.me["id"]) and row.get("complete", True):
                 return str(row["network"])
         return None

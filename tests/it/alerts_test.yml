@@ -86,6 +86,8 @@ tests:
     input_series:
       - { series: 'gossipd_members{job="ill",team="i",instance="m1",status="ready"}', values: 3x20 }
       - { series: 'gossipd_members{job="ill",team="i",instance="m2",status="ready"}', values: 2x20 }
+      - { series: 'gossipd_cluster_info{job="ill",team="i",instance="m1",cluster_id="ill"}', values: 1x20 }
+      - { series: 'gossipd_cluster_info{job="ill",team="i",instance="m2",cluster_id="ill"}', values: 1x20 }
       - { series: 'gossipd_members{job="ill",team="i",instance="m1",status="down"}', values: 1x20 }
       - { series: 'gossipd_findings{job="ill",team="i",instance="m1",severity="problem",code="a"}', values: 1x20 }
       - { series: 'gossipd_findings{job="ill",team="i",instance="m1",severity="warning",code="b"}', values: 1x20 }
@@ -156,17 +158,3 @@ tests:
         exp_samples:
           - { labels: '{cluster_id="ill",zone="a"}', value: 1 }
           - { labels: '{cluster_id="ill",zone="b"}', value: 1 }
-  - name: daemon without a cluster id is compared with the targets that have its labels
-    interval: 1m
-    input_series:
-      - { series: 'gossipd_members{job="all",zone="a",instance="m1",status="ready"}', values: 3x9 }
-      - { series: 'gossipd_cluster_info{job="all",zone="a",instance="m1",cluster_id="ill"}', values: 1x9 }
-      - { series: 'gossipd_members{job="all",zone="a",instance="m2",status="ready"}', values: 2x9 }
-      - { series: 'gossipd_members{job="all",zone="b",instance="m3",status="ready"}', values: 5x9 }
-      - { series: 'gossipd_cluster_info{job="all",zone="b",instance="m3",cluster_id="healthy"}', values: 1x9 }
-      - { series: 'gossipd_members{job="all",zone="b",instance="m4",status="ready"}', values: 5x9 }
-    promql_expr_test:
-      - expr: count by (cluster_id, zone) (ALERTS{alertname="GossipdMembersDiffer",alertstate="firing"})
-        eval_time: 6m
-        exp_samples:
-          - { labels: '{zone="a"}', value: 1 }

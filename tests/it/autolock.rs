@@ -236,35 +236,6 @@ fn manager_that_changes_its_address_stays_unlocked() {
     assert_eq!(nodes[0].ctl(&["unlock-key", "--quiet"]).ok().trim(), key);
 }
 
-/// Joins a manager whose services agent has the rules of gossipd 0.3.0.
-fn join_with_earlier_agent(name: &str, manager: &Node) -> Node {
-    let mut node = with_fixed_port(Node::new(name));
-    node.start();
-    node.join(manager, "manager");
-    assert_eq!(node.put("/v1/self/applied?services_agent=3", r#"{"revision":1}"#).status, 200);
-    wait_for("the number of the agent", || {
-        let known = manager.member(&node.id())?;
-        if known.services_agent == Some(3) { Ok(()) } else { Err(format!("{known:?}")) }
-    });
-    node
-}
-
-#[test]
-fn earlier_manager_prevents_autolock_and_is_a_finding_if_it_comes_later() {
-    let nodes = start_cluster_on_fixed_ports(&["m1"]);
-    let _earlier = join_with_earlier_agent("earlier", &nodes[0]);
-    nodes[0].ctl(&["update", "--autolock"]).fails(1, &["upgrade earlier"]);
-    assert_eq!(nodes[0].ctl(&["node", "demote", "--wait", "earlier"]).code, 0);
-    nodes[0].ctl(&["ca", "--wait", "60s"]).ok();
-    lock(&nodes);
-    assert!(nodes[0].ctl(&["node", "promote", "earlier"]).stderr.contains("upgrade earlier first"));
-
-    let _late = join_with_earlier_agent("late", &nodes[0]);
-    assert!(wait_for("the finding", || remedy(&nodes[0], "manager-unsealed")).contains("on late, or demote"));
-    assert_eq!(nodes[0].ctl(&["node", "demote", "--wait", "late"]).code, 0);
-    wait_for_end(&nodes[0], "manager-unsealed");
-}
-
 #[test]
 #[ignore = "needs the released programs"]
 fn managers_of_both_versions_share_the_unlock_key_and_each_version_unlocks_the_disk_of_the_other() {

@@ -87,9 +87,12 @@ fn services_of_endpoints_join_the_rows_of_the_agent_and_a_task_gets_no_second_ro
 }
 
 #[test]
-fn agent_of_an_earlier_version_leaves_the_services_unknown() {
+fn agent_without_an_answer_leaves_the_services_unknown() {
     let output = manager_whose_agent_says("").ctl(&["status", "--services"]);
-    assert!(output.code == 10 && output.stdout.contains("Services:   unknown: this node has an earlier"), "{output:?}");
+    assert!(
+        output.code == 10 && output.stdout.contains("Services:   unknown: the services agent of this node"),
+        "{output:?}"
+    );
 }
 
 #[test]

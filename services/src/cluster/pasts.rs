@@ -1,5 +1,5 @@
 //! The [`Past`] of each service, as a manager has noted it in gossipd's registers. The registers of [`completions`](super::completions) have the
-//! completed slots of jobs, as gossipd 0.4.0 reads them there.
+//! completed slots of jobs.
 //!
 //! ```text
 //! gossipd/past/SERVICE/2   the slots from 800 on: `VERSION CUT UPDATED RUNS`. `UPDATED` is 0 until the update has ended

@@ -29,7 +29,7 @@ use crate::host::tools::{run, run_line};
 
 /// This server. It asks Docker's from this address, too.
 const OWN: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 12);
-/// In the container. The agent of gossipd 0.3.0 replaces it by its own.
+/// In the container.
 const TABLE: &str = "gossipd_names";
 /// How long Docker's server may take: it waits four seconds for each of three others.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(13);

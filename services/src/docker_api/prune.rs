@@ -74,7 +74,7 @@ impl Api {
         Ok(json!({ "NetworksDeleted": deleted }))
     }
 
-    /// The overlay networks that the containers of users need on any node. None: a node is down, is silent, or has gossipd 0.4.0.
+    /// The overlay networks that the containers of users need on any node. None: a node is down or silent.
     async fn networks_of_containers(&self) -> Option<BTreeSet<String>> {
         let tables = self.tables.snapshot();
         let mut answers = JoinSet::new();

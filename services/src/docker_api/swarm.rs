@@ -33,7 +33,7 @@ const AUTOLOCK: &str = "EncryptionConfig.AutoLockManagers";
 const CHANGEABLE: [&str; 3] = ["CAConfig.NodeCertExpiry", "CAConfig.ForceRotate", AUTOLOCK];
 /// The registers in which gossipd keeps its part of the spec. With a spec from before their change, an update would undo the change.
 const DAEMON_REGISTERS: [&str; 2] = [reserved::AUTOLOCK, reserved::CERT_EXPIRY];
-/// What gossipd 0.3.0 shows, whose daemon does not tell it.
+/// The default, for a daemon that does not tell it: that of a worker, or of a locked manager.
 const CERT_EXPIRY_S: u64 = 90 * 24 * 3_600;
 
 /// Sets the field with a path of two names.

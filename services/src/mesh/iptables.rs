@@ -96,7 +96,7 @@ fn forward_changes(saved: &str, config: &NetworkConfig) -> Vec<String> {
     let of = |chain: &'static str| present.iter().filter(move |rule| rule.table == "filter" && rule.chain == chain);
     let chain: Vec<_> = of("FORWARD").map(|rule| rule.text.as_str()).collect();
     let mut lines = ForwardRules { ahead, behind }.change(&chain, |rule| rule.contains(&comment()));
-    // gossipd 0.3.0 has its rules there, and so has a saved firewall.
+    // A saved firewall may restore rules of gossipd 0.3.0 there.
     lines.extend(of("DOCKER-USER").filter(|rule| rule.is_own()).map(|rule| format!("-D DOCKER-USER {}", rule.text)));
     lines
 }
@@ -115,7 +115,7 @@ fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, V
     let raw = || present.iter().filter(|rule| rule.table == "raw");
     let drop = |rule: &Rule| rule.text.ends_with(&format!("! -i {BRIDGE} -j DROP"));
     let is_late = |rule: &Rule| raw().take_while(|earlier| *earlier != rule).any(drop) && rule.table == "raw";
-    // gossipd 0.3.0 has rules for its name server in `INPUT`.
+    // A saved firewall may restore the rules of gossipd 0.3.0 for its name server in `INPUT`.
     let known = |rule: &&Rule| rule.is_own() && (rule.table == "raw" || rule.text.contains("--dport 53 "));
     let surplus: Vec<_> =
         present.iter().filter(known).filter(|rule| !wanted.contains(rule) || is_late(rule)).cloned().collect();

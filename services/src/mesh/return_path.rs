@@ -7,9 +7,6 @@
 //! * For each mark there is a rule, and a table with one route ([`ReturnPaths`]). Packets without a mark skip them.
 //! * A client may use one port for connections through several nodes, and they may reach one task. To the kernel, they differ by their
 //!   zone: the number of the node.
-//!
-//! The agent of gossipd 0.2.0 neither knows nor removes any of this. So a node may go back to that version while others still send it
-//! connections with the addresses of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,6 @@
 //!
 //! Services from before version 0.3.0 are [open](crate::cluster::Tables::is_separated). They reach each other, whatever their networks are, and their packets stay on the
 //! bridge: so multicast goes on to work for them.
-//!
-//! The agent of gossipd 0.2.0 replaces the table of the node, and does not know that of the bridge. So the latter refuses nothing itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

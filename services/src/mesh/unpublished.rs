@@ -10,7 +10,7 @@ use super::names::DOCKER_BRIDGES;
 use super::netlink;
 use super::table::Table;
 
-/// The chain on a node whose network Docker does not protect. The next process finds that out by the name, also that of gossipd 0.7.0.
+/// The chain on a node whose network Docker does not protect. The next process finds that out by the name.
 const GUARDING: &str = "unpublished";
 /// The chain on all other nodes.
 const ORDINARY: &str = "strangers";

@@ -5,7 +5,7 @@
 //!
 //! # Other versions
 //! Nodes of the version before read what this one writes, during an upgrade and after the way back. So a new field has a default,
-//! and `state` keeps its six words: 0.1.0 removes the container of a task with another one. For a new state, write the nearest of the
+//! and `state` keeps its six words: an agent cannot read a record with another one. For a new state, write the nearest of the
 //! six, and the new one into a field of its own.
 //!
 //! A record that this version cannot read, or only in part, belongs to a task all the same ([`TaskRecord::is_unreadable`]): its slot

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::document::Spec;
 use super::json::path;
 
-/// The name of their document. gossipd 0.3.0 rewrites the other document about the cluster without the fields that it does not know.
+/// The name of their document.
 pub(crate) const DOCUMENT: &str = "settings";
 
 pub(crate) const HISTORY_LIMIT: &str = "Orchestration.TaskHistoryRetentionLimit";

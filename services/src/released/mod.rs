@@ -280,14 +280,6 @@ fn with_present_mode(recorded: &Value) -> Value {
     serde_json::from_str(&recorded.to_string().replace(r#""Mode":"vip""#, r#""Mode":"dnsrr""#)).unwrap()
 }
 
-/// 0.1.0 and 0.2.0 kept no network apart from others, and did not name the nodes that do not.
-fn without_open_nodes(mut answer: Value) -> Value {
-    if let Some(options) = answer.get_mut("Options").filter(|options| options.get("gossipd.open-on").is_some()) {
-        *options = Value::Null;
-    }
-    answer
-}
-
 /// Versions before 0.4.0 did not show the subnet from which the containers of a network have their addresses.
 fn without_pool(mut answer: Value) -> Value {
     let networks =
@@ -349,7 +341,6 @@ async fn docker_api_answers_as_released_versions_do() {
             }
             if is_before(&version, "0.3.0") {
                 recorded = with_present_mode(&with_network_ids(without_exit_codes(recorded), &networks));
-                answer = without_open_nodes(answer);
                 // They numbered the versions of an object in another way, and named no containers of a network.
                 changing = &["Index", "Containers"];
             }

@@ -1,7 +1,7 @@
 //! The file `volumes.json` in the agent's state directory: the machines that this agent has heard of, and its own one. A machine that boots
 //! last after a power cut is known only from here.
 //!
-//! A new field needs a default. 0.3.0 does not know the file.
+//! A new field needs a default.
 
 use std::collections::BTreeMap;
 use std::fs;

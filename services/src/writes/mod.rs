@@ -70,7 +70,7 @@ pub(crate) fn find<T: Spec>(
 
 /// Refuses a change of something that has changed since the client has read it. `read`: the index that the client has seen.
 pub(crate) fn check_index(read: Option<u64>, index: u64) -> Result<(), Refused> {
-    // gossipd 0.1.0 sends the whole number.
+    // Callers within this program pass the whole number.
     if read.is_some_and(|read| read == index || read == version_index(index)) {
         return Ok(());
     }

@@ -84,11 +84,10 @@ impl Completion {
         }
     }
 
-    /// A member of an earlier version does not tell, and counts as complete.
     async fn is_complete_at(&self, member: &Identity) -> bool {
         let Ok(connection) = standing::connect(&self.trust, member.addr).await else { return false };
         connection.peer.id == member.id
-            && standing::ask(connection).await.is_ok_and(|told| told.is_none_or(|told| told.is_joined))
+            && standing::ask(connection).await.is_ok_and(|told| told.is_some_and(|told| told.is_joined))
     }
 
     async fn has_state_of_all(&self, members: &[Identity]) -> bool {

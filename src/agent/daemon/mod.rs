@@ -513,7 +513,7 @@ impl Daemon {
         contacts.push(by);
         contacts.retain(|addr| *addr != addresses.advertise);
         let told = standing::ask_as_joiner(token.ca_digest, by).await;
-        let is_admitted_early = !told.as_ref().is_ok_and(|told| told.as_ref().is_none_or(|told| told.is_joined));
+        let is_admitted_early = !told.as_ref().is_ok_and(|told| told.as_ref().is_some_and(|told| told.is_joined));
         let start = StartState { is_admitted_early, ..self.load_start_state().await.map_err(Problem::internal)? };
         if let Some(since_ms) = told.ok().flatten().and_then(|told| told.alone_since_ms) {
             self.state.write(move |dir| dir.begin_solitude(me, since_ms)).await.map_err(Problem::internal)?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use gossipd_core::node::Member;
 
 use crate::agent::security::Trust;
-use crate::agent::security::settings::{Registers, earlier_managers};
+use crate::agent::security::settings::Registers;
 
 /// What this node knows of autolock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -15,8 +15,6 @@ pub(super) struct Autolock {
     pub locked: Vec<String>,
     /// With autolock, this manager has not sealed its secrets.
     pub is_open_here: bool,
-    /// With autolock, managers whose version does not know it.
-    pub earlier: Vec<String>,
     /// With autolock, the token file on the disk that has the key of the CA.
     pub token_file: Option<PathBuf>,
 }
@@ -29,7 +27,6 @@ impl Autolock {
             is_locked_here: trust.is_locked(),
             locked: locked.filter_map(|member| Some(member.meta.as_ref()?.hostname.clone())).collect(),
             is_open_here: is_on && trust.cert_expiry_s().is_some() && trust.unlock_key().is_none(),
-            earlier: if is_on { earlier_managers(members) } else { Vec::new() },
             token_file,
         }
     }
@@ -58,11 +55,6 @@ impl Autolock {
     }
 
     pub(super) fn report_unsealed(&self) -> Option<(String, String)> {
-        if !self.earlier.is_empty() {
-            let names = self.earlier.join(", ");
-            let what = format!("autolock protects no manager while these managers have an earlier version: {names}");
-            return Some((what, format!("upgrade gossipd and gossipd-services on {names}, or demote these nodes")));
-        }
         self.is_open_here.then(|| {
             let what = "autolock is on, but the secrets of this manager are not sealed: it has not got the unlock key";
             (what.to_owned(), "unlock another manager, or run 'gossipctl unlock-key --rotate' here".to_owned())

@@ -59,7 +59,6 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::ManagerLocked
         | Code::AutolockTokenFile
         | Code::DataLost
-        | Code::ServiceOpen
         | Code::TablesBehind
         | Code::ManagerUnsealed => (Severity::Problem, false),
         Code::NotInCluster

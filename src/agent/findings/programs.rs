@@ -10,7 +10,6 @@ const fn code_of(kind: ReportKind) -> FindingCode {
     match kind {
         Kind::DataLost => FindingCode::DataLost,
         Kind::DataLacking | Kind::DataOfOthers | Kind::Autolock => FindingCode::DataAtRisk,
-        Kind::Open => FindingCode::ServiceOpen,
         Kind::Conflicts | Kind::Slots => FindingCode::ServiceTrouble,
         Kind::Tasks => FindingCode::TasksFailing,
         Kind::Volumes => FindingCode::VolumeTrouble,

@@ -131,7 +131,6 @@ fn node_that_is_listed_as_down_and_cannot_return_is_isolated() {
 const OF_AGENT: [(FindingCode, ReportKind); 7] = [
     (FindingCode::DataLost, ReportKind::DataLost),
     (FindingCode::DataAtRisk, ReportKind::DataOfOthers),
-    (FindingCode::ServiceOpen, ReportKind::Open),
     (FindingCode::ServiceTrouble, ReportKind::Conflicts),
     (FindingCode::TasksFailing, ReportKind::Tasks),
     (FindingCode::VolumeTrouble, ReportKind::Volumes),
@@ -145,11 +144,7 @@ fn report_of_the_agent_has_its_own_finding_too_and_is_a_problem_only_for_lost_da
             reported(Some(kind)).findings().into_iter().partition(|finding| finding.code == FindingCode::ProgramReport);
         let ([general], [own]) = (&general[..], &own[..]) else { panic!("{kind:?}: {own:?}") };
         assert_eq!((&general.what, general.severity, degrades(own.code)), (&own.what, Severity::Warning, false));
-        assert_eq!(
-            own.severity == Severity::Problem,
-            [ReportKind::DataLost, ReportKind::Open].contains(&kind),
-            "{kind:?}"
-        );
+        assert_eq!(own.severity == Severity::Problem, kind == ReportKind::DataLost, "{kind:?}");
         assert!(OF_AGENT.iter().all(|(code, of)| *of != kind || *code == own.code), "{kind:?}");
     }
 }
@@ -202,8 +197,8 @@ fn cases() -> Vec<(FindingCode, Facts)> {
         (Code::AddressConflict, facts(|known| known.address_conflicts.count = 1)),
         (Code::FormerAddress, facts(|known| known.former_address = Some(moved()))),
         (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
+        (Code::ManagerUnsealed, facts(|known| known.autolock.is_open_here = true)),
         (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
-        (Code::ManagerUnsealed, facts(|known| known.autolock.earlier = vec!["m2".to_owned()])),
         (
             Code::TokenOutdated,
             only_manager(|known| (known.is_lone_founder, known.seeds.newer_ca) = (true, well().contact)),

@@ -23,7 +23,6 @@ use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
 use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::ca_rotation::new_ca;
-use crate::agent::security::settings::{Registers, has_earlier_version};
 use crate::agent::time::unix_ms;
 
 #[cfg(test)]
@@ -105,14 +104,6 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
     }
     if role.is_some() || !listed.is_self {
         check_unlocked(membership)?;
-    }
-    let would_be_open = move |known: &core_node::Node| {
-        let is_earlier = |member: &core_node::Member| member.swim.identity.id == node && has_earlier_version(member);
-        Registers::of(known).key_id().is_some() && known.members().iter().any(is_earlier)
-    };
-    if role == Some(Role::Manager) && membership.core.query(would_be_open).await? {
-        let reason = "with autolock, managers need version 0.4.0 of gossipd and gossipd-services";
-        return Err(ProblemKind::Conflict.problem(format!("{reason}: upgrade {reference} first")));
     }
     let change = |value| SpecChange { subject: Subject::Node(node), value, reason: reason.clone(), deadline_ms };
     let changes = values.into_iter().map(change).collect();

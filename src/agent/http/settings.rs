@@ -15,7 +15,7 @@ use super::routes::{Routes, routes};
 use crate::agent::daemon::parse_cert_expiry;
 use crate::agent::membership::Membership;
 use crate::agent::security::autolock::LOCKED;
-use crate::agent::security::settings::{self, Registers, earlier_managers};
+use crate::agent::security::settings::{self, Registers};
 
 /// How long a change waits for the other nodes.
 const WAIT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ async fn get_settings(State(daemon): App) -> Answer<ClusterSettings> {
     show(&*daemon.member()?).await.map(Json)
 }
 
-/// Change settings of the cluster. Managers only, and only if all managers have version 0.4.0 or later.
+/// Change settings of the cluster. Managers only.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/settings", request_body = SettingsRequest,
     responses((status = 200, description = "The new settings.", body = ClusterSettings), openapi::OfCaRotation)))]
 async fn change_settings(
@@ -116,13 +116,6 @@ async fn change(membership: &Membership, request: SettingsRequest) -> Result<Clu
     let before = show(membership).await?;
     let validity = validity.filter(|validity| Some(validity.as_secs()) != before.cert_expiry_s);
     let autolock = request.autolock.filter(|autolock| *autolock != before.autolock);
-    let earlier = earlier_managers(&membership.core.query(Node::members).await?).join(", ");
-    if !earlier.is_empty() && (validity.is_some() || autolock == Some(true)) {
-        let what = if autolock == Some(true) { "autolock" } else { "another validity of certificates" };
-        let reason =
-            format!("{what} needs version 0.4.0 of gossipd and gossipd-services on all managers: upgrade {earlier}");
-        return Err(ProblemKind::Conflict.problem(reason));
-    }
     let mut changes = Vec::from_iter(validity.map(settings::cert_expiry_change));
     match autolock {
         Some(true) => changes.extend(settings::new_key(&membership.trust)?),

@@ -31,7 +31,7 @@ pub(crate) struct Refused {
     pub ca: Vec<u8>,
     /// End of its certificate's validity, in milliseconds since the Unix epoch.
     expires_at_ms: u64,
-    /// How far its clock is ahead of this node's, in milliseconds. Nodes before 0.3.0 do not tell.
+    /// How far its clock is ahead of this node's, in milliseconds. `None`: it has not told.
     ahead_ms: Option<i64>,
     /// It says that this node was removed from the cluster.
     pub is_removal: bool,
@@ -202,7 +202,7 @@ mod tests {
             (cause(&new, 9, refused(&old, 9, Some(0))), Cause::Ca(Side::There)),
             (cause(&old, -1, refused(&old, 9, Some(0))), Cause::Expired(Side::Here)),
             (cause(&old, 9, refused(&old, -1, Some(0))), Cause::Expired(Side::There)),
-            // Nodes of earlier versions do not tell the time.
+            // The other node has not told its time.
             (cause(&old, -1, refused(&old, 9, None)), Cause::Expired(Side::Here)),
             (cause(&old, 9, refused(&old, -1, None)), Cause::Expired(Side::There)),
             // This clock is ahead, and the other one.

@@ -27,7 +27,7 @@ use zeroize::Zeroize as _;
 /// The ALPN protocol name, for the messages of `wire::rpc` and `wire::join_rpc`.
 const ALPN: &[u8] = b"gossipd/1";
 
-/// The same messages, on a connection that stays for further RPCs. A server of an earlier protocol chooses [`ALPN`].
+/// The same messages, on a connection that stays for further RPCs.
 pub(super) const ALPN_KEPT: &[u8] = b"gossipd/1+kept";
 
 /// The server presented a CA other than the token's.

@@ -2,7 +2,6 @@
 //! where it would lose them otherwise: for a backup, after a restore, and before a manager goes.
 //!
 //! It sends an [`AgentRequest`] to the program behind the endpoint [`WORKER`], and does not look into the data.
-//! An agent of gossipd 0.3.0 or earlier closes the connection without an answer.
 
 use std::fs::File;
 use std::time::Duration;
@@ -38,14 +37,9 @@ const LINE_BYTES_MAX: u64 = 8 * 1024;
 /// Secrets that a message names, at most.
 const NAMES_MAX: usize = 10;
 
-/// Why an agent has not answered.
+/// An agent has not answered: it does not run, or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Silence {
-    /// It does not know the request.
-    Old,
-    /// It does not run, or has failed.
-    Away,
-}
+struct Silence;
 
 /// The agent's part of a backup.
 #[derive(Default)]
@@ -63,8 +57,8 @@ pub(super) fn request(request: &AgentRequest) -> ProgramCall {
 /// Reads the first line of an answer that is not empty.
 async fn read_line<T: DeserializeOwned>(answer: &mut BufReader<impl AsyncRead + Unpin>) -> Result<T, Silence> {
     let (mut line, mut answer) = (String::new(), answer.take(LINE_BYTES_MAX));
-    while line.trim().is_empty() && answer.read_line(&mut line).await.map_err(|_| Silence::Away)? > 0 {}
-    serde_json::from_str(&line).map_err(|_| if line.is_empty() { Silence::Old } else { Silence::Away })
+    while line.trim().is_empty() && answer.read_line(&mut line).await.map_err(|_| Silence)? > 0 {}
+    serde_json::from_str(&line).map_err(|_| Silence)
 }
 
 /// Asks the agent of a member. Returns the first line of the answer, and the rest.
@@ -75,10 +69,10 @@ async fn ask<T: DeserializeOwned>(
 ) -> Result<(T, BufReader<Answer>), Silence> {
     let asked = async {
         let answer = calls::call(trust, core, member.id, member.address, request(question)).await;
-        let mut answer = BufReader::new(answer.map_err(|_| Silence::Away)?);
+        let mut answer = BufReader::new(answer.map_err(|_| Silence)?);
         Ok((read_line(&mut answer).await?, answer))
     };
-    timeout(ANSWER_DEADLINE, asked).await.unwrap_or(Err(Silence::Away))
+    timeout(ANSWER_DEADLINE, asked).await.unwrap_or(Err(Silence))
 }
 
 /// The names of the cluster's secrets; none: it has no secrets, and no configs either.
@@ -120,8 +114,7 @@ pub(in crate::agent) async fn for_backup(membership: &Membership) -> Result<Part
             Ok((Offer { bytes, lacks }, rest)) => {
                 return Ok(Part { data: (bytes > 0).then(|| rest.take(bytes)), lacks });
             }
-            Err(Silence::Old) => "this node has an earlier version of gossipd-services; upgrade it, and back up again",
-            Err(Silence::Away) => {
+            Err(Silence) => {
                 "the services agent of this node, or its Docker Engine, does not answer; start both, and back up again"
             }
         }
@@ -188,7 +181,7 @@ async fn send(core: &CoreHandle, file: File) -> Result<(), (String, Duration)> {
     match read_line(&mut BufReader::new(agent)).await {
         Ok(Verdict { refusal: None }) => Ok(()),
         Ok(Verdict { refusal: Some(why) }) => Err(failed(why)),
-        Err(_) => Err(failed("the agent has ended, or is of an earlier version".to_owned())),
+        Err(_) => Err(failed("the agent has ended".to_owned())),
     }
 }
 
@@ -214,15 +207,12 @@ pub(in crate::agent) async fn check_handover<'a>(
     let applies = managers.len() > 1 && managers.iter().any(|member| member.is_self);
     let Some(leaver) = managers.iter().find(|member| applies && member.id == node) else { return Ok(held) };
     let refuse = |why: String| Err(ProblemKind::Conflict.problem(format!("{why}. {otherwise}")));
-    let mut has_old_agent = false;
     for manager in managers.iter().filter(|member| member.status.is_up()) {
-        match ask(membership, manager, &AgentRequest::Handover(node)).await {
-            Ok((Verdict { refusal }, _)) => return refusal.map_or(Ok(held), refuse),
-            Err(silence) => has_old_agent |= silence == Silence::Old,
+        if let Ok((Verdict { refusal }, _)) = ask(membership, manager, &AgentRequest::Handover(node)).await {
+            return refusal.map_or(Ok(held), refuse);
         }
     }
-    // Agents of an earlier version cannot tell, and managers have to be able to go during an upgrade.
-    if has_old_agent || secrets.is_empty() || leaver.services_agent.is_none() {
+    if secrets.is_empty() || leaver.services_agent.is_none() {
         return Ok(held);
     }
     let name = leaver.hostname.clone().unwrap_or_else(|| node.to_string());
@@ -261,13 +251,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn agent_that_ends_while_it_waits_is_not_taken_for_an_earlier_version() {
+    async fn agent_that_ends_while_it_waits_has_not_answered() {
         let read = async |answer: &str| {
             read_line::<Verdict>(&mut BufReader::new(answer.as_bytes())).await.map(|verdict| verdict.refusal)
         };
-        assert_eq!(read("").await, Err(Silence::Old));
-        assert_eq!(read("\n").await, Err(Silence::Away));
-        assert_eq!(read(&"\n".repeat(100_000)).await, Err(Silence::Away));
+        assert_eq!(read("").await, Err(Silence));
+        assert_eq!(read("\n").await, Err(Silence));
+        assert_eq!(read(&"\n".repeat(100_000)).await, Err(Silence));
         assert_eq!(read("\n{\"refusal\":null}\n").await, Ok(None));
         assert_eq!(read("\n{\"refusal\":\"no\"}\n").await, Ok(Some("no".to_owned())));
     }

@@ -59,8 +59,7 @@ pub(in crate::agent) async fn ask(membership: &Membership) -> Result<ServicesSta
         // Without any agent, the registers are those of another program.
         None if members.iter().all(|member| member.services_agent.is_none()) => return Ok(without_containers()),
         _ if !is_manager => "this node is a worker; ask a manager",
-        Some(_) => "this node has an earlier version of gossipd-services; upgrade it",
-        None => {
+        _ => {
             "the services agent of this node, or its Docker Engine, does not answer; start both, or ask another manager"
         }
     };

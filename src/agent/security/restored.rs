@@ -85,7 +85,6 @@ pub(crate) async fn take_settings(trust: &Trust, core: &CoreHandle, manager: Soc
         let request = Request::Settings { ca: former.to_vec(), specs: Batch::by_signer(some.iter()) };
         match ask_member(trust, manager, &request).await {
             Ok((_, Reply::Settings(batches))) => theirs.extend(batches.into_iter().flat_map(Batch::into_specs)),
-            // A manager before 0.3.0 does not know the request. Then this node keeps what it has, until its next start.
             Ok(_) => return,
             Err(error) => return tracing::warn!(%error, "the manager's settings were not taken over completely yet"),
         }

@@ -10,7 +10,7 @@ use gossipd_core::ca::{CERT_EXPIRY_MAX, CERT_EXPIRY_MIN};
 use gossipd_core::node::{Member, Node, SpecChange};
 use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject};
 use gossipd_core::record::{Role, Status};
-use gossipd_core::reserved::{Autolock, CertExpiry, Feature, Programs, Register, WrappedKey};
+use gossipd_core::reserved::{Autolock, CertExpiry, Register, WrappedKey};
 
 use super::unlock_key::UnlockKey;
 use super::{NO_CA_KEY, Trust, TrustError, join};
@@ -44,21 +44,6 @@ impl Registers {
     fn wrapped(&self) -> Option<&WrappedKey> {
         self.wrapped.as_ref().filter(|wrapped| Some(wrapped.id.as_str()) == self.key_id())
     }
-}
-
-/// Whether a member would keep its secrets open as a manager, and give a locked manager its rights.
-pub(crate) fn has_earlier_version(member: &Member) -> bool {
-    member.meta.as_ref().is_some_and(|meta| Programs::of(meta).lack(Feature::Settings))
-}
-
-/// The host names of the managers that do not follow these settings.
-pub(crate) fn earlier_managers(members: &[Member]) -> Vec<String> {
-    let managers =
-        members.iter().filter(|member| member.status != Status::Left && member.role() == Some(Role::Manager));
-    managers
-        .filter(|member| has_earlier_version(member))
-        .filter_map(|member| Some(member.meta.as_ref()?.hostname.clone()))
-        .collect()
 }
 
 pub(super) fn read<R: Register>(node: &Node) -> Option<R> {

@@ -72,7 +72,7 @@ impl Surroundings {
     }
 }
 
-/// Asks the other side of a connection. `None`: it has a version before 0.5.0.
+/// Asks the other side of a connection. `None`: it gives another answer.
 ///
 /// # Errors
 /// [`StreamError`].

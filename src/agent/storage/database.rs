@@ -47,9 +47,9 @@ const FORMAT: u64 = 1;
 
 const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
 const SPECS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("specs");
-/// HMAC-SHA-256 over slot and entry, of each spec entry; 0.1.0 does not know this table.
+/// HMAC-SHA-256 over slot and entry, of each spec entry.
 const SPEC_MACS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("spec_macs");
-/// Times of deletions that all members had ([`Hlc::bits`]), by slot. These slots have no entry; 0.1.0 does not know this table.
+/// Times of deletions that all members had ([`Hlc::bits`]), by slot. These slots have no entry.
 const COLLECTED: TableDefinition<'_, u64, u64> = TableDefinition::new("collected_deletions");
 /// The version history of each own table, by scope.
 const HISTORIES: TableDefinition<'_, ScopeKey, &[u8]> = TableDefinition::new("histories");

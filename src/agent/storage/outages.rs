@@ -1,6 +1,6 @@
 //! The content of `outages.json`: services that are down or gone, of which no endpoint table tells after a restart.
 //!
-//! `symptoms::services` limits the lists. Versions before 0.9.0 ignore the file, so it can be outdated, or of a former membership.
+//! `symptoms::services` limits the lists. The file can be outdated, or of a former membership.
 
 use gossipd_core::record::NodeId;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Outages {
     pub down: Vec<StoredDown>,
     pub gone: Vec<StoredGone>,
-    /// Version 0.9.0 ignores this list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<StoredAwaited>,
 }
@@ -35,7 +34,7 @@ pub(crate) struct StoredGone {
     pub host: String,
     /// In milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// If a reboot stopped the service: when its node returned. Version 0.9.0 ignores it.
+    /// If a reboot stopped the service: when its node returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebooted_ms: Option<u64>,
 }

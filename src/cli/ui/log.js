@@ -2,7 +2,7 @@
 
 /** @import { Entry, Line } from "./types.js" */
 import { fitSpan } from "./address.js";
-import { messageOf, now, request, statusOf } from "./api.js";
+import { messageOf, now, request } from "./api.js";
 import { stepsOf } from "./changes.js";
 
 const HISTORY = "/v1/history?since=24h";
@@ -82,11 +82,7 @@ export async function reload() {
   const asked = now();
   const options = { signal: AbortSignal.timeout(HISTORY_WAIT_MS) };
   try {
-    // A daemon of an earlier version has no initial states.
-    const answer = await request(`${HISTORY}&initial=true`, options).catch(error => {
-      if (statusOf(error) !== 400) throw error;
-      return request(HISTORY, options);
-    });
+    const answer = await request(`${HISTORY}&initial=true`, options);
     const lines = (await answer.text()).split("\n").filter(Boolean).map(line => JSON.parse(line));
     recorded = lines.map(line => Object.assign(line, { at: Date.parse(line.time) || -Infinity }));
     if (!recorded.some(isUnwritten)) live = live.filter(({ expires }) => expires > asked);

@@ -95,9 +95,9 @@
  * @property {number} exempt
  * @property {number} not_judged
  * @property {ServiceRow[]} rows
- * @property {GoneService[]} [not_back] A daemon before 0.10.0 has neither this field nor the next.
+ * @property {GoneService[]} [not_back]
  * @property {{name: string, state: string, waiting: Pick<ServiceRow, "for_s" | "what" | "remedy"> | null}[] | null} [containers]
- * @property {GoneService[]} [gone] A daemon of an earlier version has neither this field nor the next.
+ * @property {GoneService[]} [gone]
  * @property {RegisteredService[] | null} [registered]
  */
 

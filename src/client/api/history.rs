@@ -33,7 +33,7 @@ pub struct HistoryEntry {
     /// Version of a setting or a register.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// The version as a string, for languages that round large numbers. Entries of gossipd 0.5.0 and earlier lack it.
+    /// The version as a string, for languages that round large numbers. Entries that gossipd 0.5.0 or earlier has stored lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version_string: Option<String>,
     /// Host name of the node that has signed it.

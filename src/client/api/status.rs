@@ -136,7 +136,7 @@ impl Severity {
 
 /// Makes [`FindingCode`] from one list: what each code means, its word, and the command that reports it.
 macro_rules! finding_codes {
-    ($(#[doc = $meaning:literal] $code:ident = $word:literal by $command:literal $(as $number:literal)?,)+) => {
+    ($(#[doc = $meaning:literal] $code:ident = $word:literal by $command:literal,)+) => {
         /// Code of a finding. The codes are stable. Later versions add some: match them with `_`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
@@ -145,12 +145,11 @@ macro_rules! finding_codes {
         pub enum FindingCode {
             $(
                 #[doc = $meaning]
-                $code $(= $number)?,
+                $code,
             )+
             /// A code that this version does not know, from a newer daemon.
             #[serde(other)]
-            // serde wants it last. It keeps its number of 0.7.0, and later codes skip that number.
-            Other = 57,
+            Other,
         }
 
         impl FindingCode {
@@ -290,8 +289,6 @@ finding_codes! {
     DataLost = "data-lost" by "status",
     /// A manager lacks the data of secrets or configs, or cannot seal it.
     DataAtRisk = "data-at-risk" by "status",
-    /// A service may lack its protection on a node with an earlier services agent.
-    ServiceOpen = "service-open" by "status",
     /// Writes to services conflict, or the services agent of a node does not answer.
     ServiceTrouble = "service-trouble" by "status",
     /// Tasks do not start on this node.
@@ -301,7 +298,7 @@ finding_codes! {
     /// Published ports, tunnels or names of containers do not work on this node.
     NetworkTrouble = "network-trouble" by "status",
     /// Endpoint tables of other members have not arrived for 10 s, so answers may be out of date.
-    TablesBehind = "tables-behind" by "status" as 58,
+    TablesBehind = "tables-behind" by "status",
     /// Small requests to the tested node are answered over TCP, and a large transfer stalls.
     TransferStalls = "transfer-stalls" by "doctor",
     /// Several endpoints or services have had one address in use for 10 s.
@@ -360,7 +357,7 @@ mod tests {
     #[test]
     fn codes_are_in_order_and_have_the_same_word_in_json() {
         for (place, code) in FindingCode::ALL.into_iter().enumerate() {
-            assert_eq!(code as usize, place + usize::from(place >= FindingCode::Other as usize), "{code:?}");
+            assert_eq!(code as usize, place, "{code:?}");
             assert_eq!(serde_json::to_value(code).unwrap(), code.word());
             assert_eq!(serde_json::from_value::<FindingCode>(code.word().into()).unwrap(), code);
         }

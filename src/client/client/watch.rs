@@ -580,13 +580,8 @@ impl MemberTable {
 
     /// The lowest number of the services agents of all nodes that have not left, also of those that are down
     /// ([`Member::services_agent`]). All agents plan by the rules of this number, so that they agree. `None`: there is no agent.
-    ///
-    /// An agent of gossipd 0.1.0 has number 1, but does not report it. So a node without a number counts as 1 if it is down, or
-    /// if `has_agent` says that an agent runs there.
-    pub fn lowest_services_agent(&self, has_agent: impl Fn(&Member) -> bool) -> Option<u16> {
-        let members = self.iter().filter(|member| member.status != Status::Left);
-        let unreported = |member: &Member| (member.status == Status::Down || has_agent(member)).then_some(1);
-        members.filter_map(|member| member.services_agent.or_else(|| unreported(member))).min()
+    pub fn lowest_services_agent(&self) -> Option<u16> {
+        self.iter().filter(|member| member.status != Status::Left).filter_map(|member| member.services_agent).min()
     }
 
     /// Revision of the list. Use it as [`WatchOptions::since`] to resume.

@@ -16,29 +16,15 @@ pub struct Programs<'a> {
 /// Something that earlier versions ignore or do otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    /// Its agent restricts published ports by [`PUBLISH_ADDRESS_LABEL`](super::PUBLISH_ADDRESS_LABEL).
-    PublishAddress,
-    /// As a manager, it follows the registers of the daemon, and seals its secrets.
-    Settings,
     /// It has all that the version before this one has. Only such a member forms a cluster with this version.
     Neighbour,
-    /// Each start of its daemon takes its endpoint tables to new versions.
-    RenewedTables,
-    /// Its daemon says in a sync whether its own lists are complete.
-    Readiness,
-    /// Its daemon gives an address to the endpoint with the first claim.
-    Claims,
 }
 
 impl Feature {
     /// The first protocol, version and agent with the feature. 0: the feature needs nothing of that program.
     const fn first(self) -> (u8, [u32; 2], u16) {
         match self {
-            Self::PublishAddress => (0, [0, 0], 3),
-            Self::Settings => (0, [0, 4], 4),
             Self::Neighbour => (5, [0, 10], 8),
-            Self::RenewedTables => (0, [0, 7], 0),
-            Self::Readiness | Self::Claims => (0, [0, 8], 0),
         }
     }
 
@@ -71,17 +57,15 @@ mod tests {
 
     #[test]
     fn member_lacks_a_feature_if_one_of_its_programs_is_too_old() {
-        for (version, agent, feature, lacks) in [
-            ("0.3.0", None, Feature::Settings, true),
-            ("0.4.0", None, Feature::Settings, false),
-            ("0.4.0", Some(3), Feature::Settings, true),
-            ("0.10.0-rc.1", Some(10), Feature::Settings, false),
-            ("0.1.0", None, Feature::PublishAddress, false),
-            ("0.4.0", Some(2), Feature::PublishAddress, true),
-            ("x", Some(3), Feature::PublishAddress, false),
+        for (version, agent, lacks) in [
+            ("0.9.0", None, true),
+            ("x", None, true),
+            ("1.0.0", None, false),
+            ("1.0.0", Some(7), true),
+            ("1.0.0-rc.1", Some(100), false),
         ] {
-            let programs = Programs { protocol: Some(3), version: Some(version), agent };
-            assert_eq!(programs.lack(feature), lacks, "{programs:?} {feature:?}");
+            let programs = Programs { protocol: None, version: Some(version), agent };
+            assert_eq!(programs.lack(Feature::Neighbour), lacks, "{programs:?}");
         }
         assert!(Programs { protocol: Some(2), ..Programs::default() }.lack(Feature::Neighbour));
     }

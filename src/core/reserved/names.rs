@@ -139,8 +139,6 @@ names! {
     SUM_LABEL = "gossipd.volumes.sum", Label, Agent, 4;
     /// Label of [`NEEDS`]: hashes with commas between them.
     HASHES_LABEL = "gossipd.texts", Label, Agent, 2;
-    /// Option of a Docker network: the nodes that do not keep it apart from other networks.
-    OPEN_OPTION = "gossipd.open-on", Label, Agent, 3;
     /// IPAM option of a Docker network: the subnets that were asked for, and that no container has.
     WITHOUT_EFFECT_OPTION = "gossipd.without-effect", Label, Agent, 4;
     /// The endpoint with which a node says that it can run tasks: it has an agent, and its Docker Engine answers. It names the agent's socket.

@@ -24,8 +24,6 @@ pub enum ReportKind {
     Volumes,
     /// Writes have met, or the agent of another node does not answer.
     Conflicts,
-    /// A service may lack its protection on some node.
-    Open,
     /// The agent cannot seal or open its secrets.
     Autolock,
     /// No manager has the data of a secret or config.
@@ -38,7 +36,7 @@ pub enum ReportKind {
 
 impl ReportKind {
     /// All kinds.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 13] = [
         Self::Mesh,
         Self::Tunnel,
         Self::Names,
@@ -48,7 +46,6 @@ impl ReportKind {
         Self::Slots,
         Self::Volumes,
         Self::Conflicts,
-        Self::Open,
         Self::Autolock,
         Self::DataLost,
         Self::DataLacking,
@@ -67,7 +64,6 @@ impl ReportKind {
             Self::Slots => &["slots-1", "slots-2"],
             Self::Volumes => &["volumes-1", "volumes-2", "volumes-3", "volumes-4"],
             Self::Conflicts => &["conflicts-1", "conflicts-2", "conflicts-3", "conflicts-4"],
-            Self::Open => &["services-open"],
             Self::Autolock => &["autolock"],
             Self::DataLost => &["services-data-lost"],
             Self::DataLacking => &["services-data-lacking"],

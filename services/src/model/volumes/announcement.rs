@@ -4,7 +4,7 @@
 //! task volumes.0    gossipd.volumes = the first page,  gossipd.volumes.sum = FNV-1a of the whole text
 //! task volumes.1    gossipd.volumes = the next page, if there is one
 //! ```
-//! Agents of 0.3.0 ignore these endpoints. A new field needs a default.
+//! A new field needs a default.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ pub(crate) struct Announcement {
     pub(crate) ending: Vec<Ending>,
     #[serde(skip_serializing_if = "Hearsay::is_empty")]
     pub(crate) hearsay: Hearsay,
-    /// Volumes that may have data, and that `machine` lacks or has as empty, as the engine is late with its list. gossipd 0.8.0 ignores them.
+    /// Volumes that may have data, and that `machine` lacks or has as empty, as the engine is late with its list.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unlisted: BTreeSet<String>,
 }

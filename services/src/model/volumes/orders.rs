@@ -15,7 +15,7 @@ pub(crate) enum Order {
     /// Target: say what is there of these volumes, each with the stamp of its seal. Report: [`Report::Checked`].
     Check(BTreeMap<String, Option<u64>>),
     /// Stop the tasks that use these volumes, and start none, until the connection ends. The target first prepares the tasks of the
-    /// `arriving` slots, unless it has gossipd 0.5.0.
+    /// `arriving` slots.
     Hold {
         volumes: Vec<String>,
         limit_s: u64,
@@ -63,7 +63,7 @@ pub(crate) type Root = (u32, u32);
 pub(crate) struct Measure {
     /// On the disk, without holes.
     pub(crate) bytes: u64,
-    /// What travels. gossipd 0.5.0 does not tell that.
+    /// What travels.
     pub(crate) archive_bytes: Option<u64>,
     pub(crate) labels: BTreeMap<String, String>,
     /// What the operator has to know before the copy.

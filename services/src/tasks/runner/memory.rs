@@ -1,7 +1,5 @@
 //! The [`Past`] of each service, as this node has heard it. The agent stores it in the file `past.json` of its state directory, as the node of a
 //! task may boot last, or never. One manager notes it in registers ([`pasts`]), and each agent announces what they lack.
-//!
-//! gossipd 0.4.0 does not know the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -74,12 +74,8 @@ fn of_tasks(look: &Look, key: &Key, tasks: Tasks) -> Absence {
         _ if has_row(ServiceState::Short) => over("is no longer down, but short of tasks"),
         _ => over("is no longer down"),
     };
-    if services.unknown.is_some() {
+    if services.unknown.is_some() || services.containers.is_none() {
         return Absence::Unknown;
-    }
-    // An earlier agent does not say which services it has not judged yet.
-    if services.containers.is_none() {
-        return if services.not_judged > 0 { Absence::Unknown } else { recovered() };
     }
 
     let Some(service) = look.container(&key.id) else { return over("is removed") };

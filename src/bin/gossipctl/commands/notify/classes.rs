@@ -104,7 +104,6 @@ const TABLE: &[(Source, Class)] = &[
     (Code(F::ManagerUnsealed), Outage(Cluster)),
     (Code(F::VersionSkew), Outage(Cluster)),
     (Code(F::DataLost), Outage(Cluster)),
-    (Code(F::ServiceOpen), Outage(Cluster)),
     (State("down"), Outage(Rule(Kind::ServiceDown))),
     (State("crash_loop"), Outage(Rule(Kind::ServiceDown))),
     (State("waiting"), Outage(Rule(Kind::ServiceDown))),

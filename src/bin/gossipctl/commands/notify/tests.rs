@@ -30,7 +30,7 @@ type World = BTreeMap<String, (String, u64)>;
 /// - `a` to `d` are nodes: `ready`, `suspect`, `down`, `resting` (drained and up), `drained` (and down), `shutdown` (and down),
 ///   `drained-shutdown`, `full` (its disk), `removed`. `managers` has the letters of the managers; by default all nodes.
 /// - Names that begin with `s` are registered services on `d`: a state of the API, `gone`, or `none`.
-/// - `shop` is a service of containers: see [`Seen::shop`]. `update` is the state of its update, and `agent=old` has no list of containers.
+/// - `shop` is a service of containers: see [`Seen::shop`]. `update` is the state of its update.
 /// - `daemon` is `well`, `isolated`, `unsynced`, `left` or `away`.
 /// - `finding` and `warning` are `none`, or codes with `+` between them. A text may follow a code after `:`, with `_` for blanks.
 /// - `warnings=on` is the option.
@@ -166,7 +166,7 @@ impl Seen<'_> {
         json!({
             "unknown": unknown, "as_wanted": 0, "exempt": 0, "not_judged": 0, "rows": rows, "gone": with(|state| state == "gone"),
             "registered": with(|state| !["", "none", "gone"].contains(&state)),
-            "containers": (unknown.is_none() && self.state("agent") != "old").then(|| Vec::from_iter(shop)),
+            "containers": unknown.is_none().then(|| Vec::from_iter(shop)),
         })
     }
 }
@@ -569,12 +569,6 @@ const OUTAGES: &[Row] = &[
         "100 d=drained shop=waiting, 150 d=ready shop=well",
         300,
         &[],
-    ),
-    (
-        "an earlier agent has only rows",
-        "1 agent=old, 100 shop=down, 200 shop=short",
-        300,
-        &["110 a: service shop is down", "210 a: service shop is no longer down, but short of tasks"],
     ),
     (
         "a node that has left says so once",

@@ -258,7 +258,6 @@ impl Job {
             what.pop();
         }
         let report = ProgramReport { what: has_failed.then_some(what), remedy: remedy.to_owned(), for_s: REPORT_S };
-        // A daemon of 0.1.0 has no such list.
         if client.report_problem(&report_name(&path), &report).await.is_ok() {
             self.is_reported = has_failed;
         }
