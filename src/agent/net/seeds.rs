@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd_core::record::{ClusterId, Role, decode_text};
+use gossipd_core::record::{ClusterId, Role, decode_start, decode_text};
 use gossipd_core::wire::certificate::{Anchor, expires_at_s};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
@@ -52,15 +52,13 @@ fn read_file(path: &str) -> Result<(Vec<String>, Vec<String>), String> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.to_string()),
         _ => {}
     }
-    if bytes.len() > FILE_BYTES_MAX {
-        // A part of an address may be another address.
-        let end = bytes.iter().rposition(|byte| byte.is_ascii() && is_separator(char::from(*byte)));
-        // In UTF-16, a character begins at an even position.
-        let is_utf16 = matches!(bytes.first(), Some(0xfe | 0xff));
-        bytes.truncate(end.map_or(0, |end| if is_utf16 { end - end % 2 } else { end }));
+    let text = if bytes.len() > FILE_BYTES_MAX {
         faults.push(format!("only its first {} KiB are read: shorten it", FILE_BYTES_MAX / 1024));
-    }
-    let text = decode_text(&bytes)?;
+        // A part of an address may be another address.
+        decode_start(&bytes).trim_end_matches(|letter| !is_separator(letter)).to_owned()
+    } else {
+        decode_text(&bytes)?
+    };
     let mut hosts = parse_file(&text).flatten();
     let used = hosts.by_ref().take(SEEDS_MAX).map(str::to_owned).collect();
     faults.extend(hosts.next().map(|_| format!("only its first {SEEDS_MAX} hosts are used: list the managers first")));

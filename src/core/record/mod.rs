@@ -27,5 +27,5 @@ pub use self::limits::{
 pub use self::node_meta::META_FORMAT;
 pub use self::node_meta::{Details, NodeMeta, Protocols};
 pub use self::text::{dns_problem, is_hidden, validate_hostname};
-pub use self::typed::{decode_text, mistyped, mistyped_in_line};
+pub use self::typed::{decode_start, decode_text, mistyped, mistyped_in_line};
 pub use self::words::{Availability, Role, Status};

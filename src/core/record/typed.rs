@@ -1,29 +1,31 @@
 //! Texts that people save and type: encodings of editors, and characters that word processors and web pages put in place of
 //! those of a keyboard.
 
+use encoding_rs::{Encoding, UTF_8};
+
 /// The text of a file. A byte-order mark tells the encoding, UTF-8 without one. Lines end with `\n`.
 ///
 /// # Errors
 /// What is wrong with it, as the end of a sentence about the file.
 pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units =
-            bytes.chunks(2).map(|pair| unit([pair.first().copied().unwrap_or(0), pair.get(1).copied().unwrap_or(0)]));
-        char::decode_utf16(units).collect::<Result<String, _>>().map_err(|_| "it is damaged UTF-16".to_owned())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => {
-            let text = std::str::from_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)).map_err(|error| {
-                let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-                let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-                format!("line {line} is not UTF-8: save the file with that encoding")
-            })?;
-            text.to_owned()
-        }
-    };
-    Ok(if text.contains('\r') { text.replace("\r\n", "\n") } else { text })
+    // `echo >>` appends a single byte, also to UTF-16.
+    let lacks_byte = bytes.len() % 2 == 1 && Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8);
+    let bytes = if lacks_byte { &[bytes, &[0]].concat() } else { bytes };
+
+    let (text, encoding, is_damaged) = UTF_8.decode(bytes);
+    if !is_damaged {
+        return Ok(text.replace("\r\n", "\n"));
+    }
+    if encoding != UTF_8 {
+        return Err("it is damaged UTF-16".to_owned());
+    }
+    let line = 1 + text.lines().take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER)).count();
+    Err(format!("line {line} is not UTF-8: save the file with that encoding"))
+}
+
+/// The text of the first bytes of a file. A damaged or cut character becomes U+FFFD.
+pub fn decode_start(bytes: &[u8]) -> String {
+    UTF_8.decode(bytes).0.into_owned()
 }
 
 /// What to type instead of the first character that only looks like one of a keyboard. `None`: there is none.
@@ -67,6 +69,7 @@ mod tests {
             windows.clone().into_bytes(),
             [b"\xef\xbb\xbf", windows.as_bytes()].concat(),
             [b"\xff\xfe", &units(u16::to_le_bytes)[..]].concat(),
+            [b"\xff\xfe", units(u16::to_le_bytes).strip_suffix(&[0]).unwrap()].concat(),
             [b"\xfe\xff", &units(u16::to_be_bytes)[..]].concat(),
         ] {
             assert_eq!(decode_text(&bytes).unwrap(), text, "{bytes:?}");
