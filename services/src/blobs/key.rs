@@ -46,8 +46,7 @@ pub(super) fn generate() -> Result<Key> {
 }
 
 fn from_hex(text: &str) -> Option<Key> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect::<Option<_>>().map(Zeroizing::new)
+    hex::decode(text).ok().map(Zeroizing::new)
 }
 
 impl KeyFile {

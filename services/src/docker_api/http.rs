@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gossipd::api::watch::matches_labels;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tokio::io::{AsyncRead, copy, sink};
 use tokio::time::timeout;
@@ -37,14 +38,10 @@ impl Request {
     /// The request with this head, without its body.
     pub(super) fn of(Head { method, target, headers, .. }: &Head) -> Self {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let pair = |pair: &str| {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (unescape(key), unescape(value))
-        };
         Self {
             method: method.clone(),
-            path: unescape(without_version(path)),
-            query: query.split('&').map(pair).collect(),
+            path: percent_decode_str(without_version(path)).decode_utf8_lossy().into_owned(),
+            query: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
             raw_query: query.to_owned(),
             target: target.clone(),
             body: Value::Null,
@@ -152,23 +149,6 @@ impl Filters {
     pub(super) fn match_labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         self.0.get(key).is_none_or(|wanted| matches_labels(wanted, labels))
     }
-}
-
-fn unescape(text: &str) -> String {
-    let mut out = Vec::new();
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        let hex = |digit: Option<u8>| char::from(digit?).to_digit(16);
-        out.push(match byte {
-            b'+' => b' ',
-            b'%' => match (hex(bytes.next()), hex(bytes.next())) {
-                (Some(high), Some(low)) => u8::try_from(high * 16 + low).unwrap_or_default(),
-                _ => b'?',
-            },
-            byte => byte,
-        });
-    }
-    String::from_utf8_lossy(&out).into_owned()
 }
 
 /// The path without `/v1.41`.

@@ -27,7 +27,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 fn parse_until(text: &str) -> Option<u64> {
     let seconds = || Some(Duration::from_secs(text.split('.').next()?.parse().ok()?));
     let ago = || Duration::from_millis(now_unix_ms()).checked_sub(humantime::parse_duration(text).ok()?);
-    u64::try_from(ago().or_else(|| parse_time(text)?.duration_since(UNIX_EPOCH).ok()).or_else(seconds)?.as_millis())
+    u64::try_from(ago().or_else(seconds).or_else(|| parse_time(text)?.duration_since(UNIX_EPOCH).ok())?.as_millis())
         .ok()
 }
 

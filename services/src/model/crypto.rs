@@ -11,12 +11,7 @@ pub(crate) const KEY_BYTES: usize = 32;
 
 /// SHA-256 as hexadecimal.
 pub(crate) fn sha256(data: &[u8]) -> String {
-    hexadecimal(digest(&SHA256, data))
-}
-
-pub(crate) fn hexadecimal(sum: impl AsRef<[u8]>) -> String {
-    let digits = sum.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    hex::encode(digest(&SHA256, data))
 }
 
 /// Random bytes of the system.

@@ -10,7 +10,6 @@ use tokio::sync::mpsc;
 use crate::host::archive::pack::pack;
 use crate::host::archive::unpack::unpack;
 use crate::host::link::{DATA_BYTES, Frame};
-use crate::model::crypto::hexadecimal;
 
 struct Sending {
     frames: mpsc::Sender<Frame>,
@@ -36,7 +35,7 @@ impl Write for Sending {
 pub(super) fn send(folder: &Path, frames: mpsc::Sender<Frame>) -> Result<String> {
     let mut to = BufWriter::with_capacity(DATA_BYTES, Sending { frames, sum: Context::new(&SHA256) });
     pack(folder, &mut to)?;
-    Ok(hexadecimal(to.into_inner().map_err(io::IntoInnerError::into_error)?.sum.finish()))
+    Ok(hex::encode(to.into_inner().map_err(io::IntoInnerError::into_error)?.sum.finish()))
 }
 
 struct Receiving {
@@ -73,7 +72,7 @@ pub(super) fn receive(frames: mpsc::Receiver<Vec<u8>>, folder: &Path) -> Result<
     let mut from = Receiving { frames, present: io::Cursor::default(), sum: Context::new(&SHA256) };
     unpack(&mut from, folder)?;
     ensure!(from.fill_buf()?.is_empty(), "the archive goes on after its end");
-    Ok(hexadecimal(from.sum.finish()))
+    Ok(hex::encode(from.sum.finish()))
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ impl Ui {
         let listener = TcpListener::bind(addr).await?;
         let mut random = [0; 16];
         std::fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
-        let token = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let token = hex::encode(random);
         Ok(Self { addr: listener.local_addr()?, listener, token, socket: Box::new(socket), dev })
     }
 
