@@ -841,26 +841,23 @@ mod tests {
     }
 
     #[test]
-    fn agent_without_a_number_counts_as_the_first_one() {
-        let lowest = |nodes: &[(Status, Option<u16>, bool)]| {
-            let member = |(n, (status, services_agent, has_agent)): (u8, &(Status, Option<u16>, bool))| Member {
+    fn lowest_agent_is_that_of_a_node_that_has_not_left() {
+        let lowest = |nodes: &[(Status, Option<u16>)]| {
+            let member = |(n, &(status, services_agent)): (u8, &(Status, Option<u16>))| Member {
                 id: NodeId::from_bytes([n; 16]),
-                status: *status,
-                services_agent: *services_agent,
-                hostname: has_agent.then(String::new),
+                status,
+                services_agent,
                 ..fake::member()
             };
             let members = (0..).zip(nodes).map(member).collect();
             let mut table = MemberTable::default();
             table.apply(&SnapshotItems { members, ..SnapshotItems::default() }.into_update(1));
-            table.lowest_services_agent(|member| member.hostname.is_some())
+            table.lowest_services_agent()
         };
-        let new = (Status::Ready, Some(3), true);
-        assert_eq!(lowest(&[new, (Status::Ready, None, false)]), Some(3), "no agent runs there");
-        assert_eq!(lowest(&[new, (Status::Ready, None, true)]), Some(1));
-        assert_eq!(lowest(&[new, (Status::Down, None, false)]), Some(1));
-        assert_eq!(lowest(&[new, (Status::Down, Some(2), false)]), Some(2));
-        assert_eq!(lowest(&[new, (Status::Left, Some(2), true), (Status::Left, None, true)]), Some(3));
-        assert_eq!(lowest(&[(Status::Ready, None, false)]), None);
+        let new = (Status::Ready, Some(9));
+        assert_eq!(lowest(&[new, (Status::Down, None)]), Some(9));
+        assert_eq!(lowest(&[new, (Status::Down, Some(8))]), Some(8));
+        assert_eq!(lowest(&[new, (Status::Left, Some(8))]), Some(9));
+        assert_eq!(lowest(&[(Status::Ready, None)]), None);
     }
 }
