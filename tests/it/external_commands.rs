@@ -31,9 +31,10 @@ fn beside_program(name: &str, mode: u32, variables: &[(&str, &str)]) -> String {
 #[test]
 fn program_of_a_user_comes_before_each_command_that_is_newer_than_0_3_0() {
     let help = Output::of(command(GOSSIPCTL).arg("--help")).ok();
-    let recorded = fs::read_to_string(Path::new(ROOT).join("tests/released/0.3.0/help.txt")).unwrap();
-    let (_, recorded) = recorded.split_once("$ gossipctl --help\n").unwrap();
-    let (old, new): (Vec<_>, Vec<_>) = commands(&help).into_iter().partition(|name| commands(recorded).contains(name));
+    let fixed = "backup ca completions doctor endpoint generate help init join join-token leave members metadata \
+        network node render status ui version watch";
+    let (old, new): (Vec<_>, Vec<_>) =
+        commands(&help).into_iter().partition(|name| fixed.split(' ').any(|old| old == *name));
     assert!(old.contains(&"members") && new.contains(&"history"), "{old:?} {new:?}");
     for name in old {
         assert!(!beside_program(name, 0o755, &[]).contains("mine\n"), "{name}");

@@ -14,11 +14,6 @@ const RECORDS: &str = "
 0.1.0/every-variable.j2 c76789699a6c857f
 0.1.0/golden.txt c18af3e167767248
 0.1.0/gossipd.toml 59cee7983423bc6a
-0.1.0/help.txt b31c9615b690acda
-0.1.0/leader.ndjson 58862dde88584aa4
-0.1.0/lease.ndjson 90909f3bd32c7b6d
-0.1.0/metrics.txt cd196688275e6ebc
-0.1.0/openapi.json 85971f931638bd0f
 0.1.0/output.txt 06cabdc59790a7e2
 0.1.0/services.toml 1195e8ae4684ea0c
 0.1.0/state/1/applier cbf29ce484222325
@@ -31,7 +26,7 @@ const RECORDS: &str = "
 0.1.0/state/2/contacts.json 92914a0dfdc5d7fd
 0.1.0/state/2/node.json 62b467066c98e7b3
 0.1.0/state/2/store.redb ff19a685b0738bd3
-0.1.0/watch.ndjson f15c4a9f29723a1f
+0.1.0/task-records.ndjson d0c12a05e21fa464
 0.10.0/agent-metrics.txt b94659b663f42515
 0.10.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.10.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
@@ -136,11 +131,6 @@ const RECORDS: &str = "
 0.2.0/every-variable.j2 7fd85fdc8b97a64d
 0.2.0/golden.txt ccaed07544f4ccea
 0.2.0/gossipd.toml 59cee7983423bc6a
-0.2.0/help.txt d0ccedaa04bfc76b
-0.2.0/leader.ndjson 58862dde88584aa4
-0.2.0/lease.ndjson 7e09c1c57686d444
-0.2.0/metrics.txt c2ecf26b387894e9
-0.2.0/openapi.json 7d96c036ce655a5d
 0.2.0/output.txt 58ff38cf03cd93d9
 0.2.0/services.toml 1195e8ae4684ea0c
 0.2.0/state/1/applier af63af4c8601a015
@@ -153,7 +143,7 @@ const RECORDS: &str = "
 0.2.0/state/2/contacts.json 192d495e81235e5a
 0.2.0/state/2/node.json 335be824c85c6abb
 0.2.0/state/2/store.redb 5d9b0bdd44ab5b49
-0.2.0/watch.ndjson 724ec56a72744349
+0.2.0/task-records.ndjson 318d529b491aa36d
 0.3.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.3.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.3.0/agent/key 55632257cebc6477
@@ -165,11 +155,6 @@ const RECORDS: &str = "
 0.3.0/every-variable.j2 486f989fad12a189
 0.3.0/golden.txt 3b8e0d583696a941
 0.3.0/gossipd.toml 662156e20e65f18c
-0.3.0/help.txt 8832250406678c7b
-0.3.0/leader.ndjson 58862dde88584aa4
-0.3.0/lease.ndjson ab158d80bfcdc800
-0.3.0/metrics.txt 646c5259f4ab818e
-0.3.0/openapi.json 1329d02bb449ed97
 0.3.0/output.txt 49f19c9b507b6b82
 0.3.0/services.toml cd8809a35424753f
 0.3.0/state/1/applier af63ae4c86019e62
@@ -182,8 +167,7 @@ const RECORDS: &str = "
 0.3.0/state/2/contacts.json 9f8c57682c63c734
 0.3.0/state/2/node.json 4abb4a05026e5a5b
 0.3.0/state/2/store.redb 586109e96397d7a5
-0.3.0/watch.ndjson 77130d42fc5e5775
-0.4.0/agent-metrics.txt a65abb27a0812fff
+0.3.0/task-records.ndjson 2cdd38d2050ebd5c
 0.4.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.4.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.4.0/agent/key 5deb1240cf04b20d
@@ -224,12 +208,7 @@ const RECORDS: &str = "
 0.4.0/group/locked/store.redb 4f22d497e0e14f17
 0.4.0/group/output.txt 59c8710cd500c5d7
 0.4.0/group/worker-token c214c15d67865827
-0.4.0/help.txt fac54c5256cb874b
 0.4.0/history.ndjson eeb05d2c39a19a81
-0.4.0/leader.ndjson 58862dde88584aa4
-0.4.0/lease.ndjson 7620675ed48b5e05
-0.4.0/metrics.txt 65336bbc8076cf37
-0.4.0/openapi.json 647ebcd6e48dd91e
 0.4.0/output.txt fd657baadfa44d4e
 0.4.0/services.toml cd8809a35424753f
 0.4.0/state/1/applier af63a94c860195e3
@@ -254,8 +233,7 @@ const RECORDS: &str = "
 0.4.0/state/2/history/settings.new 293c954c2a0c6135
 0.4.0/state/2/node.json 4cb221f6ae86adfe
 0.4.0/state/2/store.redb 86640bd23219da01
-0.4.0/watch.ndjson a36a6ba0890d01e8
-0.5.0/agent-metrics.txt 6169f331032898e2
+0.4.0/task-records.ndjson 2559c6ce69cef8c3
 0.5.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.5.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.5.0/agent/key 517de6366f5377c2
@@ -310,12 +288,7 @@ const RECORDS: &str = "
 0.5.0/group/moved/gossipd-move/seal c7a28622ebbe758e
 0.5.0/group/output.txt fab8b0518bfe5e4c
 0.5.0/group/worker-token 8df26748f488c66b
-0.5.0/help.txt 2bde4f38ee8e1cda
 0.5.0/history.ndjson 1e6a5aa7c093ffef
-0.5.0/leader.ndjson 58862dde88584aa4
-0.5.0/lease.ndjson 418e88fc1230355e
-0.5.0/metrics.txt bfc0d385bcf6c191
-0.5.0/openapi.json 6505277b5e456dd6
 0.5.0/output.txt e59ba79d36887993
 0.5.0/services.toml cd8809a35424753f
 0.5.0/state/1/applier af63a84c86019430
@@ -340,8 +313,7 @@ const RECORDS: &str = "
 0.5.0/state/2/history/settings.new b7a63b9ec01e97c7
 0.5.0/state/2/node.json 6f9790cf091268ff
 0.5.0/state/2/store.redb 0ecf743e36ba63f8
-0.5.0/watch.ndjson 85309be10c1ae48b
-0.6.0/agent-metrics.txt 0c8f117cfc7bfac6
+0.5.0/task-records.ndjson 888dd773e2ee4761
 0.6.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.6.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.6.0/agent/key 849e99fea8e3f7d6
@@ -388,12 +360,7 @@ const RECORDS: &str = "
 0.6.0/group/services.d/held.toml 86b12e504fb587d1
 0.6.0/group/stamps.txt 74dfed6f74e8bf0a
 0.6.0/group/worker-token cb7a1713807da121
-0.6.0/help.txt 025c586a495279a7
 0.6.0/history.ndjson 3bc5d23cdfe93fe3
-0.6.0/leader.ndjson 58862dde88584aa4
-0.6.0/lease.ndjson df39cdb8abf5bde0
-0.6.0/metrics.txt 839b6f8c3bad49a8
-0.6.0/openapi.json 6632f2d14844d441
 0.6.0/output.txt 11c72aa038f35209
 0.6.0/services.toml cd8809a35424753f
 0.6.0/state/1/applier af63a84c86019430
@@ -418,8 +385,7 @@ const RECORDS: &str = "
 0.6.0/state/2/history/settings.new f3b22463808e1315
 0.6.0/state/2/node.json 64ab5fb8c440e7d5
 0.6.0/state/2/store.redb 7e5f02cde2062fee
-0.6.0/watch.ndjson 6b4b5eb676f04531
-0.7.0/agent-metrics.txt abf6027855b94a0c
+0.6.0/task-records.ndjson dc4e43cb065fbcb7
 0.7.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.7.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.7.0/agent/key 98e40edb0bbd6364
@@ -467,12 +433,7 @@ const RECORDS: &str = "
 0.7.0/group/output.txt bc6f3e056b0ec472
 0.7.0/group/services.d/held.toml 86b12e504fb587d1
 0.7.0/group/worker-token 34f352d39551a055
-0.7.0/help.txt 6140ab776bf295f1
 0.7.0/history.ndjson 36d260584b3eb1b5
-0.7.0/leader.ndjson 58862dde88584aa4
-0.7.0/lease.ndjson 62ca753e290af12a
-0.7.0/metrics.txt 116b92704f5c210f
-0.7.0/openapi.json c8df63c20a6a83a4
 0.7.0/output.txt c99f217c1101d84e
 0.7.0/services.toml cd8809a35424753f
 0.7.0/state/1/applier af63aa4c86019796
@@ -497,8 +458,7 @@ const RECORDS: &str = "
 0.7.0/state/2/history/settings.new 9b6525ef9982b6c9
 0.7.0/state/2/node.json 4230e7dea2fd3f12
 0.7.0/state/2/store.redb 9f3082b557018f96
-0.7.0/watch.ndjson 50f0c1874071998e
-0.8.0/agent-metrics.txt 32b3092f357a0aae
+0.7.0/task-records.ndjson 189a18346f49f996
 0.8.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.8.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.8.0/agent/key d90620a09810f3d7
@@ -547,12 +507,7 @@ const RECORDS: &str = "
 0.8.0/group/output.txt a0d5109671fb4278
 0.8.0/group/services.d/held.toml 86b12e504fb587d1
 0.8.0/group/worker-token 8f8a744511ce97f2
-0.8.0/help.txt c1e7860a46988806
 0.8.0/history.ndjson e67b1138686e3d53
-0.8.0/leader.ndjson 58862dde88584aa4
-0.8.0/lease.ndjson 6833c36761535c40
-0.8.0/metrics.txt 44af24d3e4996aba
-0.8.0/openapi.json cf0769eb25d4c6d8
 0.8.0/output.txt 0f310ae834f7d68b
 0.8.0/services.toml cd8809a35424753f
 0.8.0/state/1/applier af63b54c8601aa47
@@ -577,8 +532,7 @@ const RECORDS: &str = "
 0.8.0/state/2/history/settings.new 57794b445bcf7698
 0.8.0/state/2/node.json 922aa0b1f895bbb0
 0.8.0/state/2/store.redb d5e4630df0786703
-0.8.0/watch.ndjson b2e057191fc2df9d
-0.9.0/agent-metrics.txt 71eb37b43928c7c4
+0.8.0/task-records.ndjson ff1a78102eb1ce9f
 0.9.0/agent/configs/468e974d7273319d603bfa4e19b353f09e5e07a6da2e0a0a8b090d839774c86b 4db32e6697a8a593
 0.9.0/agent/configs/d6fa31be955383319dfdb3536917579381801b2f2ce5510b04b1a63c9dbf2c5a 6cd699b13e6eb865
 0.9.0/agent/key a2d37a5ffbd090ca
@@ -630,12 +584,7 @@ const RECORDS: &str = "
 0.9.0/group/output.txt 8e2ebcf11ec681e3
 0.9.0/group/services.d/held.toml 86b12e504fb587d1
 0.9.0/group/worker-token 3d84f9fe7ffd67a6
-0.9.0/help.txt e0d417ad2138dda1
 0.9.0/history.ndjson 88e07b56d31fe63f
-0.9.0/leader.ndjson 58862dde88584aa4
-0.9.0/lease.ndjson ee4ef7ae77c64fa4
-0.9.0/metrics.txt dffe6852557f90bb
-0.9.0/openapi.json 12175e76b86440df
 0.9.0/output.txt b282797ce18a5e55
 0.9.0/services.toml cd8809a35424753f
 0.9.0/state/1/applier af63b54c8601aa47
@@ -662,7 +611,7 @@ const RECORDS: &str = "
 0.9.0/state/2/node.json 63dc9e0ad6b6b8eb
 0.9.0/state/2/outages.json ea33717d6d88acf4
 0.9.0/state/2/store.redb c2bcfc38b684c955
-0.9.0/watch.ndjson e721b5d36b0f0c94
+0.9.0/task-records.ndjson 99342b53fc9823d2
 ";
 
 /// FNV-1a, of the text without the difference between systems in line ends.

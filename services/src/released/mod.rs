@@ -207,18 +207,25 @@ async fn blobs_of_released_versions_are_read() {
     }
 }
 
+/// The records of tasks that a version has stored. The last release has them in its event stream.
+fn task_records(version: &Path) -> Vec<Value> {
+    if version != testkit::released::recorded::latest() {
+        return lines(version, "task-records.ndjson");
+    }
+    let lines = lines(version, "watch.ndjson");
+    let endpoints = lines.iter().flat_map(|line| ["value", "old", "new"].map(|name| &line[name]));
+    let labels = endpoints.filter_map(|endpoint| endpoint["labels"][TASK_LABEL].as_str());
+    labels.map(|label| serde_json::from_str(label).unwrap()).collect()
+}
+
 #[test]
 fn task_records_of_released_versions_keep_their_fields() {
     for version in versions() {
         let mut states = BTreeSet::new();
-        for line in lines(&version, "watch.ndjson") {
-            for endpoint in ["value", "old", "new"].map(|name| &line[name]) {
-                let Some(label) = endpoint["labels"][TASK_LABEL].as_str() else { continue };
-                let record: TaskRecord = serde_json::from_str(label).unwrap();
-                let (old, (_, new)) = (serde_json::from_str::<Value>(label).unwrap(), record.label());
-                assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), &[]), [""; 0], "{label}");
-                states.insert(old["state"].as_str().unwrap().to_owned());
-            }
+        for old in task_records(&version) {
+            let (_, new) = serde_json::from_value::<TaskRecord>(old.clone()).unwrap().label();
+            assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), &[]), [""; 0], "{old}");
+            states.insert(old["state"].as_str().unwrap().to_owned());
         }
         assert_eq!(
             states.into_iter().collect::<Vec<_>>().join(" "),

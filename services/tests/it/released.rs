@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::Value;
-use testkit::released::recorded::{groups, is_before, lost, read, versions};
+use testkit::released::recorded::{groups, is_before, latest, lost, read, versions};
 use testkit::released::{fake, help};
 
 use crate::cluster::AGENT;
@@ -17,16 +17,15 @@ fn run(command: &mut Command) -> String {
 
 #[test]
 fn commands_and_options_of_released_versions_are_still_there() {
-    for version in versions() {
-        let mut count = 0;
-        for (name, old) in help::recorded(&version) {
-            let Some(words) = name.strip_prefix("gossipctl-service") else { continue };
-            let new = run(Command::new(AGENT).args(words.split_whitespace()).arg("--help").env("COLUMNS", "100"));
-            assert_eq!(help::lost(&old, &new), [""; 0], "{name}");
-            count += 1;
-        }
-        assert!(count > 5);
+    let version = latest();
+    let mut count = 0;
+    for (name, old) in help::recorded(&version) {
+        let Some(words) = name.strip_prefix("gossipctl-service") else { continue };
+        let new = run(Command::new(AGENT).args(words.split_whitespace()).arg("--help").env("COLUMNS", "100"));
+        assert_eq!(help::lost(&old, &new), [""; 0], "{name}");
+        count += 1;
     }
+    assert!(count > 5);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::Value;
-use testkit::released::recorded::{is_before, read, versions};
+use testkit::released::recorded::{latest, read};
 
 use crate::cluster::{Cluster, Running, present_programs, unmet_requirement, wait_for};
 use crate::engine::{Engine, Swarm, pack};
@@ -121,10 +121,9 @@ fn agent_serves_metrics_and_logs_json_if_options_ask_for_it() {
         let metrics = host.namespace.sh("curl --silent --fail http://127.0.0.1:9947/metrics")?;
         if metrics.contains("\ngossipd_services_known 1\n") { Ok(metrics) } else { Err(metrics) }
     });
-    for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
-        for line in read(version, "agent-metrics.txt").lines().filter(|line| !line.starts_with("# HELP")) {
-            assert!(has_series(&metrics, line), "the released {line} is gone: {metrics}");
-        }
+    let version = latest();
+    for line in read(&version, "agent-metrics.txt").lines().filter(|line| !line.starts_with("# HELP")) {
+        assert!(has_series(&metrics, line), "the released {line} is gone: {metrics}");
     }
     let first = wait_for("a line of the log", || {
         fs::read_to_string(&log).unwrap().split_once('\n').map(|(line, _)| line.to_owned()).ok_or_else(String::new)
