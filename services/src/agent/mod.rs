@@ -25,7 +25,7 @@ use crate::docker_api::sockets::{self, TaskSocket};
 use crate::docker_api::{self, events};
 use crate::engine::{Docker, watcher};
 use crate::host::local::Local;
-use crate::host::{logging, metrics, names_link};
+use crate::host::{logging, metrics};
 use crate::status::outages::Judge;
 use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;

@@ -101,7 +101,7 @@ async fn service_keeps_its_virtual_address_until_it_is_removed() {
     let spec = agent.get("/services/web").await["Spec"].clone();
     update(&spec).await;
     assert_eq!(endpoint("web").await, first);
-    // gossipd 0.2.0 gives no address. Then a service keeps those of its tasks until a client asks for one.
+    // A stored service of gossipd 0.2.0 has no address. Then a service keeps those of its tasks until a client asks for one.
     let address = agent.api.tables.snapshot().virtual_addresses.of(&id).unwrap();
     let none = RegisterRequest::default();
     agent.api.client.set_register(&format!("vips/{address}"), &none).await.unwrap();
@@ -140,7 +140,7 @@ async fn removal_of_a_service_deletes_its_pieces_and_no_register_of_a_user() {
         assert_eq!(client.register(name).await.unwrap().value.as_deref(), Some("ann"), "{name}");
     }
     // Its address is known as an agent's, also to a process that has never seen the service.
-    let orphans = agent.api.tables.snapshot().virtual_addresses.orphans(|_| false, &[].into());
+    let orphans = agent.api.tables.snapshot().virtual_addresses.orphans(|_| false);
     assert_eq!(orphans.into_keys().collect::<Vec<_>>(), [id]);
 }
 

@@ -81,8 +81,14 @@ fn made_with(version: &Path) -> [&'static str; 4] {
             "greeting large shop_page",
             "password shop_token",
         ],
-        _ => [
+        "0.8.0" | "0.9.0" => [
             "batch direct failing once paused private reader retried reverted shop_job shop_web site store web",
+            "front inner sealed shop_back shop_default",
+            "greeting large shop_page",
+            "password shop_token",
+        ],
+        _ => [
+            "batch direct failing former once paused private reader retried reverted shop_job shop_web site store taker web",
             "front inner sealed shop_back shop_default",
             "greeting large shop_page",
             "password shop_token",

@@ -128,7 +128,7 @@ fn node_that_is_listed_as_down_and_cannot_return_is_isolated() {
 }
 
 /// The findings about the services agent, each with a kind of report that causes it.
-const OF_AGENT: [(FindingCode, ReportKind); 7] = [
+const OF_AGENT: [(FindingCode, ReportKind); 6] = [
     (FindingCode::DataLost, ReportKind::DataLost),
     (FindingCode::DataAtRisk, ReportKind::DataOfOthers),
     (FindingCode::ServiceTrouble, ReportKind::Conflicts),

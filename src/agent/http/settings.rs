@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use gossipd_client::api::{ClusterSettings, DataKey, Problem, ProblemKind, SettingsRequest, UnlockKey, UnlockRequest};
-use gossipd_core::node::{Member, Node, SpecChange};
+use gossipd_core::node::{Member, SpecChange};
 use gossipd_core::record::{Role, Status};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, uncancelled};

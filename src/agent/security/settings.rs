@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use gossipd_client::api::{Problem, ProblemKind};
 use gossipd_core::ca::{CERT_EXPIRY_MAX, CERT_EXPIRY_MIN};
 use gossipd_core::node::{Member, Node, SpecChange};
+use gossipd_core::record::Role;
 use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject};
-use gossipd_core::record::{Role, Status};
 use gossipd_core::reserved::{Autolock, CertExpiry, Register, WrappedKey};
 
 use super::unlock_key::UnlockKey;

@@ -18,7 +18,7 @@ pub fn parse_time(text: &str) -> Option<SystemTime> {
         None => Offset::UTC,
     };
     let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
-    offset.to_timestamp(time).ok().map(SystemTime::from)
+    SystemTime::try_from(offset.to_timestamp(time).ok()?).ok()
 }
 
 #[cfg(test)]

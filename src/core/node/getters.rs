@@ -12,7 +12,6 @@ use super::events::Health;
 use super::events::RpcId;
 use super::generation::first_revision;
 use super::members::member::{Identity, KnownMember, Member};
-use super::members::member_list::MemberRef;
 use super::reachability::{self, PathReport};
 use super::spec::Superseded;
 use super::spec::ca_rotation::Authorities;

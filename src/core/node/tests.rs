@@ -166,8 +166,8 @@ impl Node {
         self.spec.start_comparison(&mut self.core, now, peer, to, [0; 16]);
     }
 
-    fn compare_specs(&self, requester: NodeId, (from, to): (u64, u64), theirs: &[SpecVersion]) -> Reply {
-        self.spec.compare(self.members.list().protocol_of(requester), from, to, theirs)
+    fn compare_specs(&self, (from, to): (u64, u64), theirs: &[SpecVersion]) -> Reply {
+        self.spec.compare(from, to, theirs)
     }
 
     fn has_specs(&self, versions: &[SpecVersion]) -> bool {

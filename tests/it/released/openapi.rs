@@ -304,7 +304,7 @@ fn each_change_that_breaks_a_released_client_is_found() {
         ["InitRequest.cert_expiry is gone"]
     );
     assert_eq!(
-        with(&format!("{schemas}/JoinRequest/required"), json!(["token", "remotes", "node"])),
+        with(&format!("{schemas}/JoinRequest/required"), json!(["remotes", "node"])),
         ["JoinRequest.node is required now"]
     );
     assert_eq!(

@@ -7,7 +7,7 @@ pub(crate) mod moving;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use gossipd::api::RegisterRequest;
 use gossipd::record::NodeId;
 use tokio::time::{Instant, sleep};

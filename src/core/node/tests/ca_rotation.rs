@@ -176,7 +176,7 @@ fn anti_entropy_replaces_a_signature_under_the_old_ca() {
     harness.accepts(old);
     let theirs: Vec<_> = harness.node.spec.store().all().map(StoredSpec::version).collect();
     harness.accepts(new.clone());
-    let reply = harness.node.compare_specs(id(2), (0, u64::MAX), &theirs);
+    let reply = harness.node.compare_specs((0, u64::MAX), &theirs);
     let Reply::SpecDifferences { specs, wanted, .. } = reply else { panic!("unexpected reply") };
     let sent: Vec<_> = specs.into_iter().flat_map(Batch::into_specs).collect();
     assert_eq!((sent, wanted), (vec![new], vec![]));

@@ -176,8 +176,8 @@ fn node_with_a_part_of_its_first_list_gives_that_part_to_no_other_node() {
     let ask = |node: &mut Node| Reply::from_bytes(&node.handle_request(NOW, worker(3), &sync.to_bytes()).unwrap());
     assert_eq!(ask(&mut one), Ok(Reply::Leaving));
     exchange(&mut one, &mut [two], |_| true);
-    // Node 3 is of the first protocol.
-    assert!(matches!(ask(&mut one), Ok(Reply::State { members: Some(all), .. }) if all.len() == 203));
+    assert!(matches!(ask(&mut one), Ok(Reply::MemberBuckets { .. })));
+    assert_eq!(one.members().len(), 203);
 }
 
 proptest! {

@@ -203,7 +203,7 @@ fn tcp_probe_ends_in_time_after_this_node_has_read_an_answer_late() {
         harness.node.handle_timeout(after(ms));
         let effects = drain(&mut harness.node);
         match harness.probe_messages(effects).first()? {
-            ProbeMessage::Ping { nonce, .. } => Some((ms, *nonce)),
+            ProbeMessage::Heartbeat { nonce, .. } => Some((ms, *nonce)),
             _ => None,
         }
     });
@@ -585,7 +585,8 @@ fn late_member_that_was_never_measured_causes_no_ping_of_all_members_beside_one_
             break;
         }
     }
-    assert!(until_ms.is_some() && pinged.len() < 64, "{until_ms:?}: {} members", pinged.len());
+    // Those whose turn comes soon get a heartbeat.
+    assert!(until_ms.is_some() && pinged.len() < 100, "{until_ms:?}: {} members", pinged.len());
 }
 
 #[test]

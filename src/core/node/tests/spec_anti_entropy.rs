@@ -6,7 +6,7 @@ use crate::wire::signed_spec::Batch;
 
 /// A label of node 3, set by manager 2.
 fn label_entry(credential: &Credential, n: u64) -> SignedSpec {
-    let label = SpecValue::Label(format!("l{n}"), None);
+    let label = SpecValue::Label(format!("l{n}"), Some("x".to_owned()));
     sign_spec(credential, Hlc::from_ms(NOW.unix_ms + n), Subject::Node(id(3)), label)
 }
 
@@ -54,7 +54,8 @@ fn requests_stay_small_with_9000_spec_entries() {
     let signed = label_entry(&credential, 0);
     for n in 0..9_000 {
         // This test verifies no signatures, so one signature serves all entries.
-        let entry = SpecEntry { value: SpecValue::Label(format!("l{n}"), None), ..signed.entry().unwrap() };
+        let entry =
+            SpecEntry { value: SpecValue::Label(format!("l{n}"), Some("x".to_owned())), ..signed.entry().unwrap() };
         harness.node.spec.store_mut().insert(StoredSpec::new(signed.clone(), entry, (credential.certified(), 0)));
     }
     let sizes = run_anti_entropy(&mut harness, &mut Harness::new());

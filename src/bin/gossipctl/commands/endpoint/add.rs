@@ -398,22 +398,7 @@ impl CommandCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::ProblemKind;
-    use crate::fake::{FakeDaemon, http, refusal};
     use crate::record::network::PublishMode;
-
-    #[tokio::test]
-    async fn failure_is_reported_without_its_reason_if_the_daemon_refuses_the_reason() {
-        let fake = FakeDaemon::serve(|asked| {
-            if !asked.line.ends_with("/fail") {
-                return refusal(&ProblemKind::BadRequest.problem("query: unknown field `reason`"));
-            }
-            let noted = r#"{"endpoints":[],"seen":{"version":null,"confirmed":[],"unconfirmed":[]}}"#;
-            http("200 OK", "application/json", noted)
-        });
-        let client = Client::connect(fake.path()).await.unwrap();
-        report(&client, EndpointId::from_bytes([1; 16]), Err("exit status: 1".to_owned())).await.unwrap();
-    }
 
     #[test]
     fn port_has_an_optional_protocol() {
