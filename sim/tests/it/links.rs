@@ -2,6 +2,7 @@
 
 use gossip_sim::scenario::plan::{Disk, Network};
 use gossip_sim::{HostId, Setup, World};
+use gossipd::node::Config;
 #[cfg(feature = "mutants")]
 use gossipd::node::Mutant;
 use gossipd::record::Status;
@@ -10,8 +11,12 @@ const SECOND: u64 = 1_000_000;
 
 /// Regions with so many hosts each, which know their distances.
 fn regions(seed: u64, sizes: [usize; 3]) -> (World, [Vec<HostId>; 3]) {
+    regions_with(Setup::new(seed), sizes)
+}
+
+fn regions_with(setup: Setup, sizes: [usize; 3]) -> (World, [Vec<HostId>; 3]) {
     let latency_us = vec![vec![250, 40_000, 80_000], vec![40_000, 250, 110_000], vec![80_000, 110_000, 250]];
-    let mut world = World::new(Setup { network: Network { latency_us, ..Network::lan() }, ..Setup::new(seed) });
+    let mut world = World::new(Setup { network: Network { latency_us, ..Network::lan() }, ..setup });
     let hosts = [0, 1, 2].map(|region| (0..sizes[region]).map(|_| world.add(region)).collect::<Vec<_>>());
     world.start_preformed(&hosts.concat());
     world.run_for(6 * SECOND);
@@ -21,6 +26,15 @@ fn regions(seed: u64, sizes: [usize; 3]) -> (World, [Vec<HostId>; 3]) {
 /// The hosts that the node on `observer` does not reach itself.
 pub(crate) fn unreached(world: &World, observer: HostId) -> Vec<HostId> {
     world.hosts().filter(|host| world.row(observer, *host).is_some_and(|row| row.is_unreached)).collect()
+}
+
+#[test]
+fn node_that_ignores_broken_links_within_its_region_marks_a_far_member() {
+    let node = Config { avoid_broken_links: false, ..Config::patient() };
+    let (mut world, [west, east, _]) = regions_with(Setup { node, ..Setup::new(1) }, [2, 1, 1]);
+    world.split(&west[..1], &east);
+    world.run_for(10 * SECOND);
+    assert_eq!(unreached(&world, west[0]), east);
 }
 
 #[test]

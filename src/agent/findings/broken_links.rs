@@ -33,6 +33,6 @@ pub(super) fn report(links: &[String]) -> Option<(String, String)> {
         links.join(", and ")
     );
     let remedy = "repair the route, the VPN or the firewall between these machines; traffic returns by itself; \
-        if only the port of gossipd is closed on purpose, set 'avoid_broken_links = false' at the top of this node's configuration, and restart gossipd";
+        if only the port of gossipd is closed on purpose within a region, set 'avoid_broken_links = false' at the top of this node's configuration, and restart gossipd";
     (!links.is_empty()).then(|| (what, remedy.to_owned()))
 }

@@ -194,7 +194,7 @@ impl Detector {
             let is_certain = swim.liveness == Liveness::Alive && health.is_reliable(now);
             let is_lost = check.has_failed(now) && is_certain && health.last_heard() > check.began;
             let was_unreached = members.is_unreached(*id);
-            let is_unreached = !is_over && (was_unreached || is_lost && core.config.avoid_broken_links);
+            let is_unreached = !is_over && (was_unreached || is_lost);
             changes.extend((is_unreached != was_unreached).then_some((*id, is_unreached)));
             !is_over
         });
@@ -226,8 +226,7 @@ impl DirectPaths {
                 }
             }
             // A member that waits for its TCP probe, or for the end of a suspicion, is judged soon after.
-            let may_be_marked = core.config.avoid_broken_links && !members.is_unreached(*id);
-            if may_be_marked && check.lost_from.is_some_and(|from| from <= now.mono) {
+            if !members.is_unreached(*id) && check.lost_from.is_some_and(|from| from <= now.mono) {
                 check.next_ping = check.next_ping.min(now.mono + core.config.probe_period);
             }
         }
