@@ -7,8 +7,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::harness::{
-    Node, Running, drain_last_endpoint, form_cluster, present_programs, start_cluster, wait_for, wait_for_output,
-    wait_for_status, with_fixed_port,
+    Node, Output, Running, drain_last_endpoint, form_cluster, present_programs, start_cluster, wait_for,
+    wait_for_output, wait_for_status, with_fixed_port,
 };
 use crate::lost_services::{add, report, wait_for_services};
 use crate::released_programs::released_programs;
@@ -74,6 +74,24 @@ fn endpoint_rm_leaves_no_trace_and_disables_no_other_endpoint() {
     nodes[1].ctl(&["endpoint", "rm", "--service", "web"]).ok();
     for node in &nodes {
         wait_for_services(node, "stays Ready");
+    }
+}
+
+#[test]
+fn endpoint_rm_after_the_stop_of_a_unit_leaves_a_trace_only_if_the_unit_has_failed() {
+    let nodes = start_cluster(&["a", "b"]);
+    for (service, result, status) in [
+        ("stopped", "success", "0"),
+        ("java", "exit-code", "143"),
+        ("failed", "exit-code", "1"),
+        ("killed", "signal", "KILL"),
+    ] {
+        add(&nodes[1], service, &[]);
+        let mut remove = nodes[1].ctl_command(&["endpoint", "rm", service]);
+        Output::of(remove.env("SERVICE_RESULT", result).env("EXIT_STATUS", status)).ok();
+    }
+    for node in &nodes {
+        wait_for_services(node, "failed gone, killed gone");
     }
 }
 

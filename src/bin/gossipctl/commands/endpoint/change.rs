@@ -44,7 +44,7 @@ pub(super) async fn run(socket: &Path, action: EndpointAction, args: ChangeArgs)
     let ChangeArgs { network, service: services, waiting: WaitArgs { wait }, endpoints } = args;
     reject_duration_as_name(&endpoints, wait)?;
     let client = Client::connect(socket).await?;
-    if matches!(action, EndpointAction::Remove) {
+    if matches!(action, EndpointAction::Remove) && !super::retire::has_unit_failed() {
         super::retire::disable(&client, network.as_deref(), &services, &endpoints).await;
     }
     let mut change = Change { client, action, network, wait, outcome: Outcome::default() };

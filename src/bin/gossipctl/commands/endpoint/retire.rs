@@ -2,6 +2,7 @@
 //! `gone` if they saw its last endpoint disabled.
 
 use std::collections::BTreeSet;
+use std::env;
 use std::time::Duration;
 
 use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
@@ -12,6 +13,14 @@ use crate::record::network::EndpointState;
 
 /// How long a removal waits until all nodes have seen the endpoint disabled.
 pub(super) const DISABLE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Whether this process runs in `ExecStop=` or `ExecStopPost=` of a systemd unit that has failed. Its removal is not on purpose.
+pub(super) fn has_unit_failed() -> bool {
+    let Ok(result) = env::var("SERVICE_RESULT") else { return false };
+    // Java and shells answer SIGINT and SIGTERM with 128 plus the signal, which systemd counts as a failure.
+    let was_asked_to_stop = result == "exit-code" && matches!(env::var("EXIT_STATUS").as_deref(), Ok("130" | "143"));
+    result != "success" && !was_asked_to_stop
+}
 
 fn could_be_gone(endpoint: &Endpoint) -> bool {
     let is_exempt = endpoint.labels.get(MONITOR_LABEL).is_some_and(|value| value == "false");
