@@ -31,7 +31,9 @@ touch /var/messages
 for name in hosts lost; do printf 'TEMPLATE=hosts\nOUTPUT=/run/%s\nCOMMAND=true\n' $name >render/$name.env; done
 systemctl enable --quiet gossipd-notify@paused
 systemctl enable --quiet --now gossipd-notify@ops gossipd-render@hosts gossipd-render@lost gossipd-answer@disk gossipd-consul
-rm render/lost.env"#;
+mkdir /etc/systemd/system/gossipd-render@lost.service.d
+printf '[Service]\nExecStartPre=/bin/false\n' >/etc/systemd/system/gossipd-render@lost.service.d/fail.conf
+systemctl daemon-reload"#;
 
 /// What the engine does for a task that mounts the socket.
 const MOUNT_SOCKET: &str = "touch /var/task.sock && mount --bind /run/gossipd-services/docker.sock /var/task.sock";
@@ -252,7 +254,7 @@ fn removal_stops_the_units_of_gossipctl_and_a_new_installation_starts_them() {
     wait_for_units_with_the_installed_program(&machine);
 
     warnings_of(&machine, "dpkg --purge gossipd-services gossipd");
-    assert_eq!(machine.sh("find /etc/systemd/system -name 'gossipd*'").ok(), "");
+    assert_eq!(machine.sh("find /etc/systemd/system -type l -name 'gossipd*'").ok(), "");
     machine.sh("test -x /etc/gossipd/notify/ops").ok();
 }
 

@@ -135,6 +135,24 @@ fn template_that_fails_after_a_success_is_a_finding_until_it_works_again() {
 }
 
 #[test]
+fn render_that_cannot_start_is_a_finding_with_its_error_until_it_starts() {
+    let node = manager();
+    fs::write(node.dir().join("typo.j2"), "{% for s in services %}{{ s.nmae }}{% endfor %}").unwrap();
+    for (options, error) in [
+        (&["--template", "typo.j2"][..], "typo.j2"),
+        (&["--template", "absent.j2"], "absent.j2"),
+        (&["--template", "nginx", "--servcie", "web"], "--servcie"),
+    ] {
+        assert!(!render(&node, options).0.wait().unwrap().success());
+        wait_for_output(&node, &["status"], "'gossipctl render --output out' cannot run");
+        wait_for_output(&node, &["status"], error);
+
+        let _running = render(&node, &["--template", "nginx"]);
+        wait_for_output(&node, &["status"], "Findings: none");
+    }
+}
+
+#[test]
 fn failed_write_of_render_is_a_finding_and_is_retried_except_with_once() {
     for exec in ["", "true"] {
         let node = manager();

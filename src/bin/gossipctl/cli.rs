@@ -158,17 +158,39 @@ pub(crate) fn gossipctl() -> ExitCode {
         return Outcome::from(failure).finish();
     }
     match command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
+        Ok(cli) => match runtime() {
             Ok(runtime) => runtime.block_on(run(cli)).finish(),
             Err(error) => Outcome::from(Failure::new(Exit::Failed, format!("cannot start: {error}"))).finish(),
         },
         Err(error) => {
+            if error.use_stderr() {
+                report_wrong_options_of_render(&error);
+            }
             // Only now: a command that runs should not wait for a search of PATH.
             let command = without_empty_variables(Cli::command());
             let after = external::help(&command) + &Exit::help();
             print_clap_error(&command.after_help(after).try_get_matches().err().unwrap_or(error))
         }
     }
+}
+
+fn runtime() -> io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()
+}
+
+/// A typo in the options of a `render` that keeps running leaves its file out of date, as any other error does.
+fn report_wrong_options_of_render(error: &clap::Error) -> Option<()> {
+    let all = without_empty_variables(Cli::command()).ignore_errors(true).try_get_matches().ok()?;
+    let options = all.subcommand_matches("render")?;
+    if std::env::args_os().any(|argument| argument == "--once") {
+        return None;
+    }
+    let socket: &PathBuf = options.get_one("socket").or_else(|| all.get_one("socket"))?;
+    let output: PathBuf = options.get_one("output").cloned().unwrap_or_default();
+    let text = error.to_string();
+    let cause = text.lines().next()?.trim_start_matches("error: ");
+    runtime().ok()?.block_on(render::last_error::report(socket, &output, cause));
+    Some(())
 }
 
 /// Prints help, the version, or a usage error.

@@ -253,10 +253,7 @@ impl Job {
             ),
             (None, None) => (String::new(), ""),
         };
-        let mut what = format!("{failure}, so the file is out of date");
-        while what.len() > REPORT_BYTES_MAX {
-            what.pop();
-        }
+        let what = shortened(format!("{failure}, so the file is out of date"));
         let report = ProgramReport { what: has_failed.then_some(what), remedy: remedy.to_owned(), for_s: REPORT_S };
         if client.report_problem(&report_name(&path), &report).await.is_ok() {
             self.is_reported = has_failed;
@@ -264,7 +261,15 @@ impl Job {
     }
 }
 
-fn report_name(path: &str) -> String {
+/// As much of a report's text as the daemon accepts.
+pub(super) fn shortened(mut what: String) -> String {
+    while what.len() > REPORT_BYTES_MAX {
+        what.pop();
+    }
+    what
+}
+
+pub(super) fn report_name(path: &str) -> String {
     format!("render {path}")
 }
 

@@ -12,6 +12,7 @@
 mod command;
 mod confirmation;
 mod job;
+pub(crate) mod last_error;
 mod lost_reload;
 mod proxy;
 mod returns;
@@ -174,6 +175,16 @@ impl Cluster {
 
 /// Runs `render`.
 pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
+    let output = args.output.clone();
+    let is_lasting = !args.once;
+    let done = render(socket, args).await;
+    if is_lasting && let Err(failure) = &done {
+        last_error::report(socket, &output, &failure.message).await;
+    }
+    done
+}
+
+async fn render(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
     let RenderArgs { template, output, exec, pid_file, exec_interval, exec_timeout, service, confirm, once } = args;
     let limit = Limit::new(exec_timeout, once);
     let may_lose_reloads = template == "haproxy" && pid_file.is_none();
