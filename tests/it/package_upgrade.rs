@@ -208,6 +208,31 @@ fn upgrade_from_the_released_tarball_restarts_running_units_and_uninstall_stops_
 
 #[test]
 #[ignore = "needs root and tools"]
+fn proxy_that_render_has_started_survives_upgrades() {
+    if !can_run() {
+        return;
+    }
+    let Some(released) = &*RELEASED else { return };
+    let machine = boot();
+    install(&machine, released);
+    machine.sh(SET_UP).ok();
+    machine
+        .sh("printf 'TEMPLATE=hosts\\nOUTPUT=/run/web\\nCOMMAND=setsid -f sleep 7654\\n' >/etc/gossipd/render/web.env")
+        .ok();
+    machine.sh("systemctl start gossipd-render@web").ok();
+    let proxy = || machine.sh("pgrep --full --exact 'sleep 7654'").stdout;
+    let first = wait_for("the proxy", || Some(proxy()).filter(|id| !id.is_empty()).ok_or_else(String::new));
+
+    for _ in 0..2 {
+        install(&machine, &PRESENT);
+        wait_for_units_with_the_installed_program(&machine);
+        assert_eq!(program_of(&machine, "gossipd-render@web"), "/usr/bin/gossipctl");
+        assert_eq!(proxy(), first);
+    }
+}
+
+#[test]
+#[ignore = "needs root and tools"]
 fn command_of_the_notifier_unit_gets_the_home_folder_of_root() {
     if !can_run() {
         return;
