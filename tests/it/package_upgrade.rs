@@ -35,6 +35,18 @@ mkdir /etc/systemd/system/gossipd-render@lost.service.d
 printf '[Service]\nExecStartPre=/bin/false\n' >/etc/systemd/system/gossipd-render@lost.service.d/fail.conf
 systemctl daemon-reload"#;
 
+/// Starts a notifier with a drop-in. Its heartbeat writes its user id and its home folder.
+const WITH_DYNAMIC_USER: &str = r#"set -e
+cd /etc/gossipd/notify
+printf '#!/bin/sh\necho "$(id -u) $HOME" >/run/notifier/seen\n' >dynamic
+chmod 755 dynamic
+echo 'OPTIONS=--heartbeat-command /etc/gossipd/notify/dynamic' >dynamic.env
+folder=/etc/systemd/system/gossipd-notify@dynamic.service.d
+mkdir $folder
+printf '[Service]\nDynamicUser=yes\nSupplementaryGroups=gossipd\nRuntimeDirectory=notifier\n' >$folder/user.conf
+systemctl daemon-reload
+systemctl start gossipd-notify@dynamic"#;
+
 /// What the engine does for a task that mounts the socket.
 const MOUNT_SOCKET: &str = "touch /var/task.sock && mount --bind /run/gossipd-services/docker.sock /var/task.sock";
 
@@ -233,7 +245,7 @@ fn proxy_that_render_has_started_survives_upgrades() {
 
 #[test]
 #[ignore = "needs root and tools"]
-fn command_of_the_notifier_unit_gets_the_home_folder_of_root() {
+fn command_of_the_notifier_unit_gets_a_home_folder_as_root_and_as_a_dynamic_user() {
     if !can_run() {
         return;
     }
@@ -241,6 +253,14 @@ fn command_of_the_notifier_unit_gets_the_home_folder_of_root() {
     machine.sh("sed -i '1a echo $HOME >/var/home-of-command' /etc/gossipd/notify/ops").ok();
     lose_service(&machine, "queue");
     assert_eq!(machine.sh("cat /var/home-of-command").ok(), "/root\n");
+
+    machine.sh(WITH_DYNAMIC_USER).ok();
+    let seen = wait_for("the command", || {
+        let seen = machine.sh("cat /run/notifier/seen");
+        if seen.stdout.ends_with('\n') { Ok(seen.stdout) } else { Err(format!("{seen:?}")) }
+    });
+    let (user, home) = seen.trim_end().split_once(' ').unwrap();
+    assert!(user != "0" && home == "/", "{seen}");
 }
 
 #[test]

@@ -1,14 +1,15 @@
 //! Runs the user's commands. Their arguments and their output may hold a secret address, so an error has no word of them.
 
+use std::env;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use nix::unistd::{AccessFlags, access};
+use nix::unistd::{AccessFlags, Uid, User, access};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -42,7 +43,9 @@ pub(super) async fn beat(command: Option<&str>, pulse: &watch::Sender<Pulse>, sp
     };
     loop {
         let _ = pulse.subscribe().wait_for(can_alert).await;
-        let error = failure(shell::run(command, Stdio::inherit(), DEADLINE).await).err();
+        let mut process = with_login_variables("sh".as_ref());
+        process.args(["-c", command]);
+        let error = failure(shell::run_with_input(process, None, DEADLINE).await).err();
         if let Some(error) = &error {
             warn(&format!("the heartbeat command has failed: {error}"));
         }
@@ -54,12 +57,25 @@ pub(super) async fn beat(command: Option<&str>, pulse: &watch::Sender<Pulse>, sp
 
 pub(super) async fn send(command: &[OsString], message: &Message) -> Result<(), String> {
     let (program, arguments) = command.split_first().ok_or("there is no command")?;
-    let mut process = Command::new(program);
+    let mut process = with_login_variables(program);
     process.args(arguments).env("GOSSIPD_SUBJECT", &message.subject).env("GOSSIPD_TEXT", &message.text);
     let input = serde_json::to_string(message).map_err(|error| error.to_string())? + "\n";
     let ended = shell::run_with_input(process, Some(input.as_bytes()), DEADLINE).await;
     // For a script with CRLF, the system only says that a file is missing.
     failure(ended).map_err(|error| obstacle(command).unwrap_or(error))
+}
+
+/// systemd sets these variables only in a unit with `User=`, and that line would override a drop-in with `DynamicUser=yes`.
+fn with_login_variables(program: &OsStr) -> Command {
+    let (home, name) = match User::from_uid(Uid::effective()) {
+        Ok(Some(user)) => (user.dir, user.name),
+        _ => (PathBuf::from("/"), Uid::effective().to_string()),
+    };
+    let variables = [("HOME", home.as_os_str()), ("USER", name.as_ref()), ("LOGNAME", name.as_ref())];
+
+    let mut process = Command::new(program);
+    process.envs(variables.into_iter().filter(|(name, _)| env::var_os(name).is_none()));
+    process
 }
 
 fn failure(ended: io::Result<Option<ExitStatus>>) -> Result<(), String> {
