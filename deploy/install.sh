@@ -188,6 +188,7 @@ copy_files() {
   root=$work/$tarball/packages/$1
   for file in $(cd "$root" && find . -type f | cut -c 2-); do
     case $file in
+      /etc/gossipd/gossipd.toml) [ -e "$file" ] || install -D -m 644 "$root/usr/share/gossipd/gossipd.toml" "$file" ;;
       /etc/*) [ -e "$file" ] || install -D -m 644 "$root$file" "$file" ;;
       *) put "$root$file" "$file" "$(stat -c %a "$root$file")" ;;
     esac
@@ -195,7 +196,7 @@ copy_files() {
   # The tarball of 0.7.0 had this drop-in. It would replace an operator's value.
   [ "$1" != gossipd ] || rm -f /usr/lib/systemd/system/system.slice.d/10-gossipd.conf
   # An operator may already have a script with such a name.
-  [ "$1" != gossipd ] || mkdir -p /etc/gossipd/notify /etc/gossipd/render /etc/gossipd/answer || true
+  [ "$1" != gossipd ] || mkdir -p /etc/gossipd/notify /etc/gossipd/render /etc/gossipd/answer /etc/gossipd/services.d || true
   systemd-sysusers "$1.conf"
   [ "$1" != gossipd ] || systemd-tmpfiles --create gossipd.conf
   systemctl daemon-reload

@@ -341,6 +341,30 @@ setsid -f sh -c "dpkg $(cat); echo dpkg has exited with \$?" >/var/dpkg.out 2>&1
 
 #[test]
 #[ignore = "needs root and tools"]
+fn new_installation_has_the_present_defaults_and_a_folder_for_services() {
+    if !can_run() {
+        return;
+    }
+    let Some(released) = &*RELEASED else { return };
+    let check = |machine: &Machine| {
+        machine.sh("test -d /etc/gossipd/services.d").ok();
+        assert_eq!(machine.sh("cat /etc/gossipd/gossipd.toml").ok(), include_str!("../../deploy/gossipd.toml"));
+    };
+    // dpkg would fail at a question, as it has no input.
+    let machine = boot();
+    for packages in [&*PRESENT, released, &*PRESENT] {
+        install(&machine, packages);
+        check(&machine);
+    }
+
+    let machine = boot();
+    machine.sh("rm /usr/bin/apt-get").ok();
+    install_tarball(&machine, &PRESENT);
+    check(&machine);
+}
+
+#[test]
+#[ignore = "needs root and tools"]
 fn installation_keeps_a_script_that_has_the_name_of_a_folder_for_the_units() {
     if !can_run() {
         return;
