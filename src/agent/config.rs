@@ -227,8 +227,8 @@ struct JoinTable {
 impl JoinTable {
     /// The seeds and the token.
     fn with(self, overrides: &Overrides) -> Result<(Vec<String>, Option<TokenSource>), ConfigError> {
-        let given = overrides.seeds.iter().flat_map(|given| seeds::list(given));
-        let seeds = if overrides.seeds.is_empty() { self.remotes } else { given.map(str::to_owned).collect() };
+        let given = overrides.seeds.iter().flat_map(|given| seeds::given(given));
+        let seeds = if overrides.seeds.is_empty() { self.remotes } else { given.collect() };
         let file = overrides.token_file.clone().or(self.token_file);
         let names = seeds.iter().map(String::as_str).chain(file.as_deref().and_then(Path::to_str));
         if names.into_iter().any(|name| name.starts_with("GDTKN-")) {
@@ -905,6 +905,25 @@ mod tests {
         let seeds = vec!["a\r\nb\tc, d e\n".to_owned()];
         let overrides = Overrides { seeds, token_file: Some("token".into()), ..Overrides::default() };
         assert_eq!(Settings::build(File::default(), overrides).unwrap().join_remotes, ["a", "b", "c", "d", "e"]);
+    }
+
+    #[test]
+    fn path_of_a_seed_may_contain_blanks() {
+        let dir = tempfile::tempdir().unwrap();
+        let existing = format!("file:{}/my  seeds", dir.path().display());
+        std::fs::write(file_of(&existing).unwrap(), "").unwrap();
+        for expected in [
+            &[existing.as_str()][..],
+            &["a", &existing, "b", "10.0.0.1:7946"],
+            &["file:/not yet/there", "b"],
+            &["file:/absent", "b", "file:/a b/c", "file:7946"],
+        ] {
+            for separator in [" ", ", ", "\n"] {
+                let seeds = vec![expected.join(separator)];
+                let overrides = Overrides { seeds, token_file: Some("token".into()), ..Overrides::default() };
+                assert_eq!(Settings::build(File::default(), overrides).unwrap().join_remotes, expected);
+            }
+        }
     }
 
     #[test]

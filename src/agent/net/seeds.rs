@@ -4,6 +4,7 @@
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +28,33 @@ pub(crate) fn file_of(seed: &str) -> Option<&str> {
     seed.strip_prefix("file:").filter(|path| !path.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The seeds in a flag, a variable or a line of a file. Commas and white space separate them.
-pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
+/// The seeds in a flag or a variable: a [`list`] in which a path may contain blanks.
+///
+/// A path continues over the following words as far as that names a file, or else up to the last word that is no seed.
+pub(crate) fn given(text: &str) -> Vec<String> {
+    let is_host = |word: &str| word.parse::<Remote>().is_ok();
+    let mut seeds = Vec::new();
+    for part in text.split(|letter| letter != ' ' && is_separator(letter)) {
+        let words: Vec<_> = part.split(' ').collect();
+        for group in words.chunk_by(|_, next| file_of(next).is_none()) {
+            let joined = |count: usize| group.get(..count).unwrap_or_default().join(" ");
+            let is_file = |count: &usize| file_of(&joined(*count)).is_some_and(|path| Path::new(path).is_file());
+            let count = if file_of(&joined(1)).is_some() {
+                let last_of_path = group.iter().rposition(|word| !word.is_empty() && !is_host(word));
+                (1..=group.len()).rfind(is_file).unwrap_or_else(|| last_of_path.unwrap_or(0) + 1)
+            } else {
+                1
+            };
+            seeds.push(joined(count));
+            seeds.extend(group.iter().skip(count).map(|word| (*word).to_owned()));
+        }
+    }
+    seeds.retain(|seed| !seed.is_empty());
+    seeds
+}
+
+/// The seeds in a line of a file. Commas and white space separate them.
+fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_separator).filter(|seed| !seed.is_empty())
 }
 
