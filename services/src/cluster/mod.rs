@@ -60,6 +60,7 @@ use crate::model::protocol::{NETWORK, Rules};
 use crate::model::resources::Amounts;
 use crate::model::service::ServiceSpec;
 use crate::model::settings::{self, Settings};
+use crate::model::task::State;
 use crate::model::volumes::known::KnownVolumes;
 use crate::model::volumes::machine::Machine;
 use crate::model::{equality, placement};
@@ -255,6 +256,14 @@ impl Tables {
     /// The address of a task that is about to end, if its node can have that address.
     pub(crate) fn leaving_address(&self, task: &ListedTask) -> Option<IpAddr> {
         task.record.leaving.filter(|address| self.subnet(task.node).is_some_and(|subnet| subnet.has(*address)))
+    }
+
+    /// The tasks of this node that have left the mesh only because their engine or their machine is about to stop, each with the id of its
+    /// service. They still serve the containers beside them, which may have state to save.
+    pub(crate) fn withdrawn_own_tasks(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+        let own = self.own().into_iter().flat_map(|own| self.tasks_on(own.id));
+        own.filter(|task| task.record.state == State::Running && !task.record.is_stopping)
+            .filter_map(|task| Some((task.service_id.as_str(), self.leaving_address(task)?)))
     }
 
     /// The largest packet that a container of this node should send to other nodes. None: that of its interface.

@@ -273,6 +273,11 @@ fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv
     };
     let own = tables.tasks().of_service(&service.id);
     let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting) && traffic(task) != Traffic::None).collect();
+    ready.retain(|task| !task.addresses.is_empty());
+    if ready.is_empty() {
+        let withdrawn = tables.withdrawn_own_tasks().filter(|(id, _)| *id == service.id);
+        return withdrawn.filter_map(|(_, address)| only_v4(address)).collect();
+    }
     if has_starting {
         let ranked =
             ready.into_iter().flat_map(|task| v4(task).map(|address| (is_suspect(tables, task.node), address)));

@@ -53,6 +53,7 @@ impl<'a> Own<'a> {
             members: &tables.members,
             machines,
             services,
+            withdrawn: tables.withdrawn_own_tasks().collect(),
             workers: tables.agents(),
             excluded,
         }

@@ -9,6 +9,8 @@
 //!
 //! Of these, the nearest ones get the connections, if the service prefers them ([`Nearness`]).
 //!
+//! A virtual address without any enabled task leads to the tasks that this node has withdrawn before a stop of its engine or machine.
+//!
 //! # Which addresses are reachable
 //! * addresses in the overlay subnet of the task's node;
 //! * the data-path address of the task's node (network `host`);
@@ -115,6 +117,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) machines: BTreeMap<NodeId, Machine>,
     /// Virtual addresses, each with the id of its service.
     pub(crate) services: BTreeMap<Ipv4Addr, String>,
+    /// See [`Tables::withdrawn_own_tasks`](crate::cluster::Tables::withdrawn_own_tasks).
+    pub(crate) withdrawn: Vec<(&'a str, IpAddr)>,
     /// Nodes whose agents run tasks.
     pub(crate) workers: BTreeSet<NodeId>,
     pub(crate) excluded: Excluded,
@@ -264,9 +268,17 @@ impl Inputs<'_> {
             config.silent.extend(&target.silent);
             // A node may have claimed its subnet later.
             if !subnets.values().any(|subnet| subnet.contains(*address)) {
-                config.services.insert(*address, target.backends.clone().unwrap_or_default());
+                config.services.insert(*address, target.backends.clone().unwrap_or_else(|| self.fallback(id)));
             }
         }
+    }
+
+    /// The tasks behind the virtual address of a service that has no enabled task.
+    fn fallback(&self, service: &str) -> Arc<Backends> {
+        let withdrawn = self.withdrawn.iter().filter(|(id, _)| *id == service);
+        let all: BTreeSet<_> = withdrawn.map(|(_, address)| SocketAddr::new(*address, 0)).collect();
+        let near = all.iter().map(|socket| (*socket, 1)).collect();
+        Arc::new(Backends { local: all.clone(), near, all, ..Backends::default() })
     }
 
     /// Adds the tasks behind these published ports.
@@ -526,6 +538,7 @@ mod tests {
                 members,
                 machines,
                 services,
+                withdrawn: Vec::new(),
                 workers: self.workers.clone(),
                 excluded: Arc::clone(&self.excluded),
             }

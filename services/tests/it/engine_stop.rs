@@ -3,6 +3,7 @@
 use std::fs;
 
 use crate::cluster::{present_programs, wait_for};
+use crate::host::on_machines;
 use crate::machines::Machine;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
 
@@ -50,4 +51,39 @@ fn tasks_leave_the_mesh_before_their_engine_stops_and_return_if_it_runs_on() {
         assert_eq!(other.host.targets(), 3);
         set_live_restore(false);
     });
+}
+
+#[test]
+fn containers_reach_the_withdrawn_tasks_of_their_own_machine() {
+    on_machines(
+        (1, present_programs()),
+        |_| (),
+        |machines| {
+            let machine = &machines[0];
+            machine.swarm.docker("network create --driver overlay back");
+            let server = "small sh -c 'echo saved >/index.html; exec /bin/busybox httpd -f -p 80 -h /'";
+            for (name, options) in [("store", "--publish 8080:80"), ("plain", "--endpoint-mode dnsrr"), ("app", "")] {
+                machine
+                    .swarm
+                    .docker(&format!("service create --quiet --name {name} --network back {options} {server}"));
+            }
+            wait_for_targets(machine, 1);
+
+            let socket = machine.host.dir.join("docker/sock");
+            machine.host.namespace.sh(&format!("ln -sf {} /run/docker.sock", socket.display())).unwrap();
+            announce(machine, "its tasks leave the mesh");
+            wait_for("the withdrawal of all tasks", || {
+                let listed = machine.sh("gossipctl endpoint ls");
+                let mut tasks = listed.lines().filter(|line| line.contains(".1."));
+                if tasks.all(|line| line.contains("Disabled")) { Ok(()) } else { Err(listed.clone()) }
+            });
+            wait_for_targets(machine, 0);
+
+            let app = machine.containers("app").remove(0);
+            for name in ["store", "plain", "tasks.store"] {
+                let answer = machine.engine.run(&format!("exec {app} /bin/busybox wget -qO- http://{name}/"));
+                assert_eq!(answer.trim_end(), "saved", "{name}");
+            }
+        },
+    );
 }
