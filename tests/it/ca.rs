@@ -219,3 +219,49 @@ fn removing_a_manager_during_ca_rotation_restarts_it_with_another_ca() {
     let key = stored(&nodes[0])["manager"]["cas"][0]["key"].as_str().unwrap().to_owned();
     assert!(!kept.contains(&key), "the removed manager had the key of the new CA");
 }
+
+#[test]
+fn tokens_of_a_removed_or_demoted_manager_admit_no_node_while_the_rotation_waits() {
+    for command in [&["node", "rm", "--force", "former"][..], &["node", "demote", "former"]] {
+        let mut nodes = start_cluster_on_fixed_ports(&["first", "second", "former", "away"]);
+        nodes[0].ctl(&["node", "promote", "--wait", "second", "former"]).ok();
+        nodes[0].ctl(&["join-token", "worker", "--rotate", "--max-uses", "3"]).ok();
+        nodes[1..3].iter().for_each(wait_has_ca_key);
+        let early = Node::started("early");
+        early.try_join(&nodes[0].token("worker"), &[&nodes[0].addr().to_string()]).ok();
+        let held = ["worker", "manager", "founder"].map(|role| nodes[0].token(role));
+        let (before, away) = (ca(&nodes[0]).digest, nodes[3].id());
+        nodes[3].kill();
+        wait_for_status(&nodes[0], &away, Status::Down);
+
+        let done = nodes[0].ctl(command);
+        assert!(done.code == 0 && done.stderr.contains("can still issue certificates"), "{done:?}");
+        let stranger = Node::started("stranger");
+        for manager in &nodes[..2] {
+            for token in &held {
+                let joined = stranger.try_join(token, &[&manager.addr().to_string()]);
+                assert!(joined.code != 0 && joined.stderr.contains("join token is not valid"), "{joined:?}");
+            }
+        }
+        assert_eq!(nodes[1].get("/v1/join-tokens/worker").json()["uses_left"], 2);
+        stranger.try_join(&nodes[1].token("worker"), &[&nodes[0].addr().to_string()]).ok();
+        assert!(ca(&nodes[0]).change.is_some());
+
+        nodes[3].start();
+        wait_rotated(&[&nodes[0], &nodes[1], &nodes[3], &early, &stranger], &before);
+    }
+}
+
+#[test]
+fn manager_that_demotes_itself_changes_no_token_and_a_removal_keeps_a_revocation() {
+    let nodes = start_cluster(&["first", "second", "third"]);
+    nodes[0].ctl(&["node", "promote", "--wait", "second", "third"]).ok();
+    nodes[1..].iter().for_each(wait_has_ca_key);
+    let token = nodes[0].token("worker");
+    nodes[1].ctl(&["node", "demote", "--wait", "second"]).ok();
+    assert_eq!(nodes[0].token("worker"), token);
+
+    nodes[0].ctl(&["join-token", "manager", "--revoke"]).ok();
+    nodes[0].ctl(&["node", "rm", "--force", "third"]).ok();
+    assert_eq!(nodes[0].get("/v1/join-tokens/manager").json()["token"], Value::Null);
+}

@@ -23,6 +23,8 @@ use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
 use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::ca_rotation::new_ca;
+use crate::agent::security::join::sync_managers;
+use crate::agent::security::token_rotation::NewToken;
 use crate::agent::time::unix_ms;
 
 #[cfg(test)]
@@ -139,6 +141,8 @@ async fn change_specs(membership: &Membership, changes: Vec<SpecChange>) -> Resu
 
 /// Demotes or removes a node with `changes`. If the node is a manager, its machine has had the CA's key, so a CA
 /// rotation starts with the same write to the disk. Returns whether it did.
+///
+/// That write also replaces the join tokens. The rotation would do so only once all members have followed it.
 async fn change_and_rotate_ca(
     membership: &Membership,
     node: &Member,
@@ -147,13 +151,24 @@ async fn change_and_rotate_ca(
 ) -> Result<(Vec<SignedSpec>, bool), Problem> {
     let trust = &membership.trust;
     let rotates_ca = rotates_with_demotion(trust.role(), node.role, node.is_self);
-    let _held = trust.ca_change_lock.lock().await;
-    if rotates_ca {
-        let name = node.hostname.as_ref().filter(|name| name.len() <= NAME_BYTES_MAX);
-        let reason = format!("manager {} was {action}", name.unwrap_or(&node.id.to_string()));
-        changes.push(new_ca(trust, Some(reason)).await?);
+    let held = trust.ca_change_lock.lock().await;
+    if !rotates_ca {
+        return Ok((change_specs(membership, changes).await?, false));
     }
-    Ok((change_specs(membership, changes).await?, rotates_ca))
+
+    let name = node.hostname.as_ref().filter(|name| name.len() <= NAME_BYTES_MAX);
+    let reason = format!("manager {} was {action}", name.unwrap_or(&node.id.to_string()));
+    changes.push(new_ca(trust, Some(reason)).await?);
+    let tokens = NewToken::successors(trust, &membership.core).await?;
+    changes.extend(tokens.iter().map(NewToken::change));
+    let signed = change_specs(membership, changes).await?;
+    drop(held);
+
+    for token in tokens {
+        token.store(trust, &signed).await?;
+    }
+    sync_managers(trust, &membership.core).await;
+    Ok((signed, true))
 }
 
 /// Waits while the node to remove is suspect. A late node answers meanwhile, and a vanished node is down.
