@@ -39,6 +39,7 @@ mod external_commands;
 mod failing_services;
 mod far_apart;
 mod fleet;
+mod forgotten_managers;
 mod goodbyes;
 mod guides;
 mod harness;

@@ -2,8 +2,8 @@
 
 use gossipd_client::api::FindingCode;
 use gossipd_core::node::{Member, Node};
-use gossipd_core::record::Role;
 use gossipd_core::record::spec::{SpecField, SpecKey, Subject, Timestamp};
+use gossipd_core::record::{NodeId, Role};
 
 use super::refusals::list;
 use crate::agent::daemon::exclusion::Exclusion;
@@ -20,7 +20,7 @@ const NEW_FOUNDER_TOKEN: &str = "to let it in as a new node, wait until the CA h
 pub(super) struct Autoscaling {
     pub seeds: SeedState,
     /// Host names of managers that are no longer listed, and have the key of a trusted CA.
-    pub forgotten: Vec<String>,
+    pub forgotten: Vec<(NodeId, String)>,
     /// This manager lacks the join token of a role, and the manager that has made it is away.
     pub lost_token: Option<Role>,
     /// This node has issued its own certificate, and has not met its cluster since.
@@ -126,17 +126,14 @@ impl Autoscaling {
     }
 
     pub(super) fn report_forgotten(&self) -> Option<(String, String)> {
-        (!self.forgotten.is_empty()).then(|| {
-            let what = format!(
-                "forgotten managers may still have the key of the CA on their disks: {}",
-                list(&self.forgotten)
-            );
-            (
-                what,
-                "run 'gossipctl ca --rotate --wait 2m' on a manager, and put the new tokens into your launch templates"
-                    .to_owned(),
-            )
-        })
+        let names: Vec<_> = self.forgotten.iter().map(|(id, hostname)| format!("{hostname} ({id})")).collect();
+        let ids: Vec<_> = self.forgotten.iter().map(|(id, _)| id.to_string()).collect();
+        let what = format!("forgotten managers may still have the key of the CA on their disks: {}", list(&names));
+        let remedy = format!(
+            "run 'gossipctl node rm {}' on a manager, which also replaces the CA; then put the new tokens into your launch templates",
+            ids.join(" ")
+        );
+        (!ids.is_empty()).then_some((what, remedy))
     }
 
     pub(super) fn report_lost_token(&self) -> Option<(String, String)> {

@@ -204,7 +204,10 @@ fn cases() -> Vec<(FindingCode, Facts)> {
             only_manager(|known| (known.is_lone_founder, known.seeds.newer_ca) = (true, well().contact)),
         ),
         (Code::FounderAlone, only_manager(|known| known.seeds.unmet = vec!["m2".to_owned()])),
-        (Code::ManagerForgotten, only_manager(|known| known.forgotten = vec!["m3".to_owned()])),
+        (
+            Code::ManagerForgotten,
+            only_manager(|known| known.forgotten = vec![(NodeId::from_bytes([3; 16]), "m3".to_owned())]),
+        ),
         (Code::TokenLost, only_manager(|known| known.lost_token = Some(Role::Worker))),
         (Code::AutolockTokenFile, facts(|known| known.autolock.token_file = Some("/x/token".into()))),
         (Code::GroupsMerged, facts(|known| known.autoscaling.merged = Some("10.0.0.1:1 10.0.0.2:1".to_owned()))),

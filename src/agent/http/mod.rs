@@ -33,6 +33,7 @@ mod settings;
 mod status;
 mod stream_body;
 pub(super) mod unix_socket;
+mod unlisted;
 mod usable;
 mod watch;
 

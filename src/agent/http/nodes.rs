@@ -16,7 +16,9 @@ use tokio::time::timeout;
 use super::extract::{Answer, App, Body, Json, MayWrite, Reference, parse_wait, uncancelled};
 use super::members::{find, find_to_remove, is_gone};
 use super::routes::{Routes, routes};
+use super::unlisted;
 use crate::agent::convert::api_spec;
+use crate::agent::daemon::Daemon;
 use crate::agent::membership::Membership;
 use crate::agent::programs::services_data::check_handover;
 use crate::agent::protocol_task::errors::AckError;
@@ -34,6 +36,20 @@ use super::openapi;
 const NAME_BYTES_MAX: usize = 64;
 /// How long a removal waits while its node is suspect. All profiles decide sooner, unless the node has announced a restart.
 const VERDICT_DEADLINE: Duration = Duration::from_secs(20);
+
+/// A node to demote or to remove.
+pub(super) struct Target {
+    pub id: NodeId,
+    pub hostname: Option<String>,
+    pub role: Option<Role>,
+    pub is_self: bool,
+}
+
+impl Target {
+    fn of(member: &Member) -> Self {
+        Self { id: member.id, hostname: member.hostname.clone(), role: member.role, is_self: member.is_self }
+    }
+}
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -80,7 +96,7 @@ async fn remove_member(
             () = daemon.stopping() => {}
         }
     }
-    uncancelled(async move { remove(&*daemon.member()?, &reference, request).await }).await
+    uncancelled(async move { remove(&daemon, &reference, request).await }).await
 }
 
 async fn update(membership: &Membership, reference: &str, request: UpdateRequest) -> Result<UpdateResponse, Problem> {
@@ -116,7 +132,7 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
             "The node stays a manager"
         };
         let _handover = check_handover(membership, node, otherwise).await?;
-        change_and_rotate_ca(membership, &listed, changes, "demoted").await?
+        change_and_rotate_ca(membership, &Target::of(&listed), changes, "demoted").await?
     } else {
         (change_specs(membership, changes).await?, false)
     };
@@ -145,7 +161,7 @@ async fn change_specs(membership: &Membership, changes: Vec<SpecChange>) -> Resu
 /// That write also replaces the join tokens. The rotation would do so only once all members have followed it.
 async fn change_and_rotate_ca(
     membership: &Membership,
-    node: &Member,
+    node: &Target,
     mut changes: Vec<SpecChange>,
     action: &str,
 ) -> Result<(Vec<SignedSpec>, bool), Problem> {
@@ -195,13 +211,10 @@ async fn await_verdict(membership: &Membership, reference: &str) -> Result<(), P
     Ok(())
 }
 
-async fn remove(membership: &Membership, reference: &str, request: RemoveRequest) -> Result<RemoveResponse, Problem> {
-    let RemoveRequest { force, reason, wait } = request;
-    let wait = parse_wait(wait.as_deref())?;
-    let listed = membership.members().await?.members;
-    let member = find_to_remove(listed.clone(), reference)?;
-    let Member { id, hostname, is_self, .. } = &member;
-    let (id, name) = (*id, hostname.as_ref().map_or_else(|| id.to_string(), |hostname| format!("{hostname} ({id})")));
+/// Refuses the removal of this node, and without `force` that of a member that may still run.
+fn check_removal(member: &Member, force: bool) -> Result<(), Problem> {
+    let Member { id, hostname, is_self, .. } = member;
+    let name = hostname.as_ref().map_or_else(|| id.to_string(), |hostname| format!("{hostname} ({id})"));
     if *is_self {
         return Err(ProblemKind::Conflict
             .problem(format!("{name} is this node: use 'gossipctl leave' here, or remove it on another manager")));
@@ -211,13 +224,30 @@ async fn remove(membership: &Membership, reference: &str, request: RemoveRequest
             "node {name} is not down and cannot be removed: it is suspect, and may only be late; try again when it is down. With --force it is expelled for ever, and can only join again as a new node, with a token"
         )));
     }
-    if !force && !is_gone(&member) {
+    if !force && !is_gone(member) {
         return Err(ProblemKind::Conflict.problem(format!(
             "node {name} is not down and cannot be removed: run 'gossipctl leave' on it first. With --force this live node is expelled for ever, and can only join again as a new node, with a token"
         )));
     }
+    Ok(())
+}
+
+async fn remove(daemon: &Daemon, reference: &str, request: RemoveRequest) -> Result<RemoveResponse, Problem> {
+    let RemoveRequest { force, reason, wait } = request;
+    let wait = parse_wait(wait.as_deref())?;
+    let membership = &*daemon.member()?;
+    let listed = membership.members().await?.members;
+    let target = match find_to_remove(listed.clone(), reference) {
+        Ok(member) => {
+            check_removal(&member, force)?;
+            Target::of(&member)
+        }
+        Err(problem) => unlisted::find(daemon, reference).await?.ok_or(problem)?,
+    };
+
+    let (id, hostname) = (target.id, &target.hostname);
     let change = SpecChange { subject: Subject::Node(id), value: SpecValue::Removed, reason, deadline_ms: None };
-    let (signed, changes_ca) = change_and_rotate_ca(membership, &member, vec![change], "removed").await?;
+    let (signed, changes_ca) = change_and_rotate_ca(membership, &target, vec![change], "removed").await?;
     let unconfirmed = wait_for_acks(membership, &signed, wait).await?;
     let has_its_name = |other: &&Member| other.id != id && hostname.is_some() && other.hostname == *hostname;
     let same_name = listed.iter().filter(has_its_name).map(|other| other.id).collect();

@@ -17,8 +17,9 @@ use crate::agent::metrics;
 use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::protocol_task::messages::CoreProgress;
+use crate::agent::security::lost_managers::KnownManagers;
 use crate::agent::security::token_rotation::finish_interrupted_rotations;
-use crate::agent::security::{Trust, ca_rotation, join, lost_managers, settings};
+use crate::agent::security::{Trust, ca_rotation, join, settings};
 use crate::agent::storage::outages::Outages;
 use crate::agent::storage::shared::SharedState;
 use crate::agent::time::{rfc3339, unix_ms};
@@ -58,6 +59,7 @@ fn triggers(progress: &CoreProgress) -> u64 {
 }
 
 async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
+    let mut known_managers = core.query(KnownManagers::at_start).await.unwrap_or_default();
     let (mut saved, mut saved_at) = (SavedContacts::default(), Instant::now());
     // The managers with which secrets were exchanged since the last change of a spec entry.
     let mut synced_managers = Vec::new();
@@ -81,6 +83,12 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         // A change or the end of the interval starts a run.
         let _ = timeout(interval, changed).await;
         changes = triggers(&core.progress());
+        // Before the member list is stored without them.
+        if trust.role() == Role::Manager {
+            note_lost_managers(core, &mut known_managers).await;
+        } else if !trust.is_locked() {
+            known_managers = KnownManagers::default();
+        }
         let since_save = saved_at.elapsed() / u32::try_from(saved.members.len().max(1)).unwrap_or(u32::MAX);
         if since_save >= SAVE_PAUSE && save_contacts(core, state, &mut saved, since_save >= RESTARTS_PAUSE).await {
             saved_at = Instant::now();
@@ -106,7 +114,6 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
             tracing::warn!(%error, "this node cannot follow the settings of the cluster yet");
         }
         if trust.role() == Role::Manager {
-            note_lost_managers(core).await;
             let managers = core.query(Node::managers).await.unwrap_or_default();
             if (managers != synced_managers || run.is_multiple_of(MANAGER_SYNC_EVERY))
                 && join::sync_managers(trust, core).await.is_empty()
@@ -117,13 +124,14 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
     }
 }
 
-async fn note_lost_managers(core: &CoreHandle) {
-    // Before its first sync, this node would replace entries that it has not seen.
-    let to_note = |node: &Node| (node.forgets_early() && node.has_synced()).then(|| lost_managers::to_note(node));
-    if let Ok(Some(Some(change))) = core.query(to_note).await
+async fn note_lost_managers(core: &CoreHandle, known: &mut KnownManagers) {
+    let mut reviewed = known.clone();
+    let Ok((change, reviewed)) = core.query(move |node| (reviewed.review(node), reviewed)).await else { return };
+    *known = reviewed;
+    if let Some(change) = change
         && let Err(error) = core.change_specs(vec![change]).await
     {
-        tracing::warn!(%error, "a manager that is down is not noted yet");
+        tracing::warn!(%error, "a lost manager is not noted yet");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Managers that have failed while `forget_after` was set. The member list forgets them, but their disks have the key of the CA.
+//! Managers that the member list has forgotten. Their disks have the key of the CA.
 //!
 //! So managers note them in a register ([`LostManagers`]). An entry counts while its CA is trusted.
 
@@ -11,39 +11,92 @@ use gossipd_core::wire::certificate::ca_tag;
 
 use super::settings::{read, write};
 
-/// So many entries, with so much of their host names, fit into a register. One entry is enough for the finding.
+/// So many entries, with so much of their host names, fit into a register. The removal of one of them replaces the key of all.
 const ENTRIES_MAX: usize = 6;
 const HOSTNAME_BYTES_MAX: usize = 44;
 
-/// The entries of trusted CAs.
+/// The entries of trusted CAs, without the nodes that are removed.
 fn entries(node: &Node, trusted: &[Vec<u8>]) -> BTreeMap<NodeId, LostManager> {
     let LostManagers(mut entries) = read(node).unwrap_or_default();
-    entries.retain(|_, lost| trusted.iter().any(|ca| ca_tag(ca) == lost.ca));
+    entries.retain(|id, lost| trusted.iter().any(|ca| ca_tag(ca) == lost.ca) && node.removal(*id).is_none());
     entries
 }
 
-/// The write that adds the managers that are down, if the register lacks any.
-pub(crate) fn to_note(node: &Node) -> Option<SpecChange> {
-    let (trusted, members) = (node.authorities().trusted, node.members());
-    let newest = ca_tag(trusted.last()?);
-    let mut noted = entries(node, &trusted);
-    noted.retain(|id, _| !members.iter().any(|member| member.swim.identity.id == *id && member.status.is_up()));
-    let before = noted.clone();
-    for manager in members.iter().filter(|member| member.status == Status::Down && member.role() == Some(Role::Manager))
-    {
-        let (id, Some(meta)) = (manager.swim.identity.id, &manager.meta) else { continue };
-        let has_newest = [meta.details.certificate_ca, meta.details.reserve_ca].contains(&newest);
-        let is_due = if noted.contains_key(&id) { has_newest } else { noted.len() < ENTRIES_MAX };
-        if is_due {
-            let name = meta.hostname.chars().filter(char::is_ascii_graphic).take(HOSTNAME_BYTES_MAX);
-            noted.insert(id, LostManager { ca: newest, hostname: name.collect() });
+/// The managers that this node has known and that have not left, with their host names.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KnownManagers(BTreeMap<NodeId, String>);
+
+impl KnownManagers {
+    /// Those of the stored member list. The first sync may already drop some of them.
+    pub(crate) fn at_start(node: &Node) -> Self {
+        let mut known = BTreeMap::new();
+        for member in node.known_members() {
+            let (id, Ok(meta)) = (member.meta.head.owner, member.meta.meta()) else { continue };
+            if node.node_spec(id).role().unwrap_or(meta.role) == Role::Manager {
+                known.insert(id, meta.hostname);
+            }
         }
+        Self(known)
     }
-    (noted != before).then(|| write(&LostManagers(noted)))
+
+    /// Follows the member list. Returns the write that notes the lost managers, if the register lacks any. Until it has them, they stay here.
+    pub(crate) fn review(&mut self, node: &Node) -> Option<SpecChange> {
+        let (trusted, members) = (node.authorities().trusted, node.members());
+        let newest = ca_tag(trusted.last()?);
+        let mut noted = entries(node, &trusted);
+        let mut vanished = std::mem::take(&mut self.0);
+        let mut down = Vec::new();
+        for member in &members {
+            let id = member.swim.identity.id;
+            vanished.remove(&id);
+            if member.status != Status::Down {
+                noted.remove(&id);
+            }
+            let Some(meta) = &member.meta else { continue };
+            if member.role() == Some(Role::Manager) && member.status != Status::Left {
+                self.0.insert(id, meta.hostname.clone());
+                if member.status == Status::Down {
+                    down.push((id, meta));
+                }
+            }
+        }
+        vanished.retain(|id, _| {
+            !noted.contains_key(id) && node.removal(*id).is_none() && node.node_spec(*id).role() != Some(Role::Worker)
+        });
+        self.0.extend(vanished.clone());
+        // Before its first sync, this node would replace entries that it has not seen.
+        if !node.has_synced() {
+            return None;
+        }
+
+        // Members of the stored list may be unlisted only until this node has heard of them.
+        if !vanished.is_empty() {
+            for member in node.known_members() {
+                vanished.remove(&member.meta.head.owner);
+            }
+        }
+        let mut lost = vanished;
+        // In a group whose machines come and go, this manager may be gone before the other one is forgotten.
+        for (id, meta) in down.into_iter().filter(|_| node.forgets_early()) {
+            if !noted.contains_key(&id) || [meta.details.certificate_ca, meta.details.reserve_ca].contains(&newest) {
+                lost.insert(id, meta.hostname.clone());
+            }
+        }
+
+        for (id, hostname) in lost {
+            if noted.contains_key(&id) || noted.len() < ENTRIES_MAX {
+                let hostname = hostname.chars().filter(char::is_ascii_graphic).take(HOSTNAME_BYTES_MAX).collect();
+                noted.insert(id, LostManager { ca: newest, hostname });
+            } else if node.member(id).is_none() {
+                self.0.remove(&id);
+            }
+        }
+        (noted != entries(node, &trusted)).then(|| write(&LostManagers(noted)))
+    }
 }
 
-/// The host names of the noted managers that are no longer listed.
-pub(crate) fn forgotten(node: &Node, trusted: &[Vec<u8>], members: &[Member]) -> Vec<String> {
+/// The noted managers that are no longer listed, with their host names.
+pub(crate) fn forgotten(node: &Node, trusted: &[Vec<u8>], members: &[Member]) -> Vec<(NodeId, String)> {
     let is_listed = |id: NodeId| members.iter().any(|member| member.swim.identity.id == id);
-    entries(node, trusted).into_iter().filter(|(id, _)| !is_listed(*id)).map(|(_, lost)| lost.hostname).collect()
+    entries(node, trusted).into_iter().filter(|(id, _)| !is_listed(*id)).map(|(id, lost)| (id, lost.hostname)).collect()
 }

@@ -43,7 +43,7 @@ pub(crate) struct RmArgs {
     wait: Option<Duration>,
 
     /// Nodes, by id, unique prefix of an id, or host name. If several nodes have the name, the one that has left or is
-    /// down
+    /// down. A node that is no longer listed needs its whole id
     #[arg(required = true, value_name = "NODE", value_parser = NonEmptyStringValueParser::new(), add = ArgValueCandidates::new(complete::nodes))]
     nodes: Vec<String>,
 }
