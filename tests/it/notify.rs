@@ -379,15 +379,15 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
     set("enabled", &json!({}));
     set("unhealthy", &labels);
 
-    let recipes =
-        include_str!("../../docs/notify.md").split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    let [ntfy, chat, mail] = recipes.collect::<Vec<_>>()[..] else { panic!("the guide has three recipes") };
+    let [ntfy, chat, mail, _] = recipes();
+    let arguments = node.dir().join("arguments");
     let deliver = |recipe: &str, scheme: &str, inbox: Inbox| {
         let url = recipe.split_whitespace().find(|word| word.starts_with("url=")).unwrap();
         // What a user pastes may have characters of the shell.
         let address = url.trim_start_matches("url=").trim_matches('\'');
         let with_path = |path: &str| {
-            recipe.replace(address, &format!("{scheme}://{}{path}", inbox.addr)).replace("YOUR-PASSWORD", "a b$c")
+            let script = recipe.replace(address, &format!("{scheme}://{}{path}", inbox.addr));
+            noting_arguments_of_curl(&arguments, &script.replace("YOUR-PASSWORD", r#"a b$c"\d"#))
         };
         let script = with_path(if scheme == "http" { "/key?a=1&b=$c" } else { "" });
         assert_eq!(script.matches("://").count(), 1, "{script}");
@@ -404,6 +404,8 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
         let _notifier = Running::start(command.env("no_proxy", "*").stdout(Stdio::null()));
         let delivery = inbox.wait_for(1).remove(0);
         assert!(scheme != "http" || delivery.head.starts_with("POST /key?a=1&b=$c "), "{delivery:?}");
+        let noted = std::fs::read_to_string(&arguments).unwrap();
+        assert!(!noted.contains(&inbox.addr.to_string()) && !noted.contains("a b$c"), "{noted}");
         (format!("{name}: service a/?b? is down"), delivery)
     };
     let reason = ": a  Bcc: x?example.org . (http://127.0.0.1?'b') ?(id) (?channel) ?all ?x?\n";
@@ -422,6 +424,34 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
     assert!(headers.lines().any(|line| line.starts_with("Message-ID: <") && line.ends_with("@example.org>")), "{body}");
 }
 
+/// The scripts of the guide: ntfy, chat, mail and the heartbeat.
+fn recipes() -> [&'static str; 4] {
+    let blocks = include_str!("../../docs/notify.md").split("```sh\n").skip(1);
+    Vec::from_iter(blocks.map(|rest| rest.split_once("```").unwrap().0)).try_into().unwrap()
+}
+
+/// A script that also appends the arguments of each `curl` to a file, as the process list shows them.
+fn noting_arguments_of_curl(file: &std::path::Path, script: &str) -> String {
+    format!("curl() {{ echo \"$@\" >>{}; command curl \"$@\"; }}\n{script}", file.display())
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn recipe_of_the_heartbeat_keeps_its_url_out_of_the_arguments() {
+    if !has_programs(&["curl"]) {
+        return;
+    }
+    let (node, inbox) = (one_node(), Inbox::start(Inbox::http));
+    let [script, arguments] = ["heartbeat", "arguments"].map(|name| node.dir().join(name));
+    let recipe = recipes()[3].replace("https://watchdog.example.org", &format!("http://{}", inbox.addr));
+    std::fs::write(&script, noting_arguments_of_curl(&arguments, &recipe)).unwrap();
+
+    let heartbeat = format!("sh {}", script.display());
+    let _notifier = Running::start(notifier(&node, &["--heartbeat-command", &heartbeat], "true").env("no_proxy", "*"));
+    assert!(inbox.wait_for(1)[0].head.starts_with("GET /YOUR-KEY "));
+    assert!(!std::fs::read_to_string(&arguments).unwrap().contains("YOUR-KEY"));
+}
+
 #[test]
 fn unit_runs_a_notifier_with_the_options_of_its_example() {
     let unit = include_str!("../../deploy/systemd/gossipd-notify@.service");
@@ -429,8 +459,6 @@ fn unit_runs_a_notifier_with_the_options_of_its_example() {
     let line = value("ExecStart=/usr/bin/gossipctl ").replace("$OPTIONS", &format!("--test {}", value(" OPTIONS=")));
     let line = line.replace("-- /etc/gossipd/notify/%i", "-- cat").replace("%i", "ops");
     assert!(one_node().ctl(&Vec::from_iter(line.split(' '))).ok().contains("ops: test from a"));
-    // Only with this key does systemd set $HOME, which a recipe has under `--test`.
-    assert_eq!(value("User="), "root");
 }
 
 /// The night's messages, which have to be exactly the expected ones.

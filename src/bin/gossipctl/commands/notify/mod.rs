@@ -86,7 +86,8 @@ pub(crate) struct NotifyArgs {
     /// Also send warnings, such as a service that is short of replicas, a failed update, or an expiring certificate
     #[arg(long, env = "GOSSIPD_NOTIFY_WARNINGS", hide_env_values = true, value_parser = BoolishValueParser::new())]
     warnings: bool,
-    /// Shell command that runs every five minutes while the daemon answers and COMMAND works, for a watchdog outside the cluster
+    /// Shell command that runs every five minutes while the daemon answers and COMMAND works, for a watchdog outside the cluster. Put a
+    /// secret URL into a script: all users can read this option in the process list
     #[arg(long, value_name = "COMMAND")]
     heartbeat_command: Option<String>,
     /// Send one message now, and end
@@ -124,6 +125,11 @@ pub(crate) async fn run(socket: &Path, args: &NotifyArgs) -> Result<Outcome, Fai
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("cannot wait for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    if args.heartbeat_command.as_ref().is_some_and(|command| command.contains("://")) {
+        warn(
+            "all users can read the URL of --heartbeat-command in the process list; move it into a script, as docs/notify.md shows",
+        );
+    }
     let pulse = watch::Sender::new(Pulse::default());
     // Only tests set this variable.
     let speedup =
