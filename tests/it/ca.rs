@@ -258,10 +258,10 @@ fn manager_that_demotes_itself_changes_no_token_and_a_removal_keeps_a_revocation
     nodes[0].ctl(&["node", "promote", "--wait", "second", "third"]).ok();
     nodes[1..].iter().for_each(wait_has_ca_key);
     let token = nodes[0].token("worker");
-    nodes[1].ctl(&["node", "demote", "--wait", "second"]).ok();
+    assert_eq!(nodes[1].ctl(&["node", "demote", "--wait", "second"]).code, 0);
     assert_eq!(nodes[0].token("worker"), token);
 
-    nodes[0].ctl(&["join-token", "manager", "--revoke"]).ok();
-    nodes[0].ctl(&["node", "rm", "--force", "third"]).ok();
+    assert_eq!(nodes[0].ctl(&["join-token", "manager", "--revoke"]).code, 0);
+    assert_eq!(nodes[0].ctl(&["node", "rm", "--force", "third"]).code, 0);
     assert_eq!(nodes[0].get("/v1/join-tokens/manager").json()["token"], Value::Null);
 }

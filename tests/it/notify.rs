@@ -404,7 +404,7 @@ fn recipes_of_the_guide_deliver_a_message_as_text_and_fail_if_the_server_refuses
         let _notifier = Running::start(command.env("no_proxy", "*").stdout(Stdio::null()));
         let delivery = inbox.wait_for(1).remove(0);
         assert!(scheme != "http" || delivery.head.starts_with("POST /key?a=1&b=$c "), "{delivery:?}");
-        let noted = std::fs::read_to_string(&arguments).unwrap();
+        let noted = fs::read_to_string(&arguments).unwrap();
         assert!(!noted.contains(&inbox.addr.to_string()) && !noted.contains("a b$c"), "{noted}");
         (format!("{name}: service a/?b? is down"), delivery)
     };
@@ -431,7 +431,7 @@ fn recipes() -> [&'static str; 4] {
 }
 
 /// A script that also appends the arguments of each `curl` to a file, as the process list shows them.
-fn noting_arguments_of_curl(file: &std::path::Path, script: &str) -> String {
+fn noting_arguments_of_curl(file: &Path, script: &str) -> String {
     format!("curl() {{ echo \"$@\" >>{}; command curl \"$@\"; }}\n{script}", file.display())
 }
 
@@ -444,12 +444,12 @@ fn recipe_of_the_heartbeat_keeps_its_url_out_of_the_arguments() {
     let (node, inbox) = (one_node(), Inbox::start(Inbox::http));
     let [script, arguments] = ["heartbeat", "arguments"].map(|name| node.dir().join(name));
     let recipe = recipes()[3].replace("https://watchdog.example.org", &format!("http://{}", inbox.addr));
-    std::fs::write(&script, noting_arguments_of_curl(&arguments, &recipe)).unwrap();
+    fs::write(&script, noting_arguments_of_curl(&arguments, &recipe)).unwrap();
 
     let heartbeat = format!("sh {}", script.display());
     let _notifier = Running::start(notifier(&node, &["--heartbeat-command", &heartbeat], "true").env("no_proxy", "*"));
     assert!(inbox.wait_for(1)[0].head.starts_with("GET /YOUR-KEY "));
-    assert!(!std::fs::read_to_string(&arguments).unwrap().contains("YOUR-KEY"));
+    assert!(!fs::read_to_string(&arguments).unwrap().contains("YOUR-KEY"));
 }
 
 #[test]

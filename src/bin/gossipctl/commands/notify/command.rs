@@ -107,8 +107,8 @@ fn locate(program: &OsStr) -> Option<PathBuf> {
         // A folder that is closed to this user may have it.
         return file.try_exists().unwrap_or(true).then_some(file);
     }
-    let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/bin:/usr/bin".into());
-    std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| is_executable(file))
+    let path = env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/bin:/usr/bin".into());
+    env::split_paths(&path).map(|folder| folder.join(program)).find(|file| is_executable(file))
 }
 
 fn mistake_in_script(file: &Path) -> Option<&'static str> {
