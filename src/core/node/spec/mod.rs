@@ -383,7 +383,8 @@ impl Spec {
             }
             // A manager that was off so long that all have forgotten it still has its role, and may come back.
             let is_known = node == me || members.get(node).is_some() || store.node_spec(node).role().is_some();
-            if !is_known {
+            // A forgotten member may come back, too. The caller makes sure that it was one.
+            if !is_known && entry.value != SpecValue::Removed {
                 return Err(SpecChangeError::Unknown(node));
             }
             if entry.value == SpecValue::Role(Role::Manager) && !managers.contains(&node) {

@@ -91,6 +91,14 @@ fn spec_entry_with_the_last_timestamp_blocks_changes_until_its_signer_is_removed
 }
 
 #[test]
+fn node_that_all_have_forgotten_can_be_removed() {
+    let mut harness = Harness::new();
+    let removal = SpecChange { value: SpecValue::Removed, ..drain_change(9) };
+    harness.change_spec(NOW.unix_ms, removal).unwrap();
+    assert!(harness.node.removal(id(9)).is_some());
+}
+
+#[test]
 fn role_of_a_manager_that_all_have_forgotten_can_be_changed() {
     let mut harness = Harness::new();
     let role = |role| SpecChange { value: SpecValue::Role(role), ..drain_change(9) };
