@@ -1,11 +1,13 @@
 //! Services that want the same port of a node.
 
+use serde_json::{Value, json};
+
 use crate::cluster::{present_programs, wait_for};
 use crate::host::on_machines;
+use crate::http::http;
 use crate::machines::Machine;
 use crate::real_hosts::remedy;
 use crate::released_programs::released_programs;
-use crate::skip::skip;
 use crate::three_hosts::{on_three_machines, wait_for_replicas};
 use crate::tools::wait_for_pass;
 
@@ -195,22 +197,50 @@ fn port_that_has_moved_stays_with_its_new_owner_after_a_downgrade_and_an_upgrade
     );
 }
 
+/// Replaces text in the stored spec of a service, past all checks. Both texts have the same length.
+fn rewrite_stored_spec(machine: &Machine<'_>, service: &str, from: &str, to: &str) {
+    let ask = |method, path: &str, body: &str| http(machine.host.socket().as_ref(), method, path, body).unwrap();
+    let specs: Value = serde_json::from_str(&ask("GET", "/v1/specs", "").body).unwrap();
+    let value_of = |name: &str| {
+        let entry = specs["specs"].as_array().unwrap().iter().find(|entry| entry["key"] == name).unwrap();
+        entry["value"].as_str().unwrap().to_owned()
+    };
+    let head_name = format!("services/{service}");
+    let mut head: Value = serde_json::from_str(&value_of(&head_name)).unwrap();
+    let pieces = 0..head["text"]["pieces"].as_u64().unwrap();
+    let names =
+        Vec::from_iter(pieces.map(|piece| format!("services/{}/{piece}", head["text"]["at"].as_str().unwrap())));
+    let text = names.iter().map(|name| value_of(name)).collect::<String>().replace(from, to);
+
+    let fnv1a = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    head["text"]["sum"] = text.bytes().fold(0xcbf2_9ce4_8422_2325, fnv1a).into();
+    let mut registers = vec![json!({ "name": head_name, "value": head.to_string() })];
+    let mut rest = text.as_str();
+    for name in names {
+        let piece;
+        (piece, rest) = rest.split_at(value_of(&name).len());
+        registers.push(json!({ "name": name, "value": piece }));
+    }
+    let written = ask("POST", "/v1/registers", &json!({ "registers": registers }).to_string());
+    assert_eq!(written.status, 200, "{}", written.body);
+}
+
 #[test]
 fn host_port_wins_against_a_stored_port_of_the_mesh_and_the_advised_commands_remove_each_port() {
-    let Some(released) = released_programs() else { return };
     on_machines(
-        (1, &released),
+        (1, present_programs()),
         |_| (),
         |machines| {
             let machine = &mut machines[0];
             create_named(machine, "admin", "--publish 8080:80").unwrap();
             wait_for_answers(machine, "admin");
-            if create_named(machine, "proxy", "--publish mode=host,published=8080,target=80").is_err() {
-                return skip("the released version stores no such pair");
-            }
+            // gossipd 0.9.0 has stored such pairs.
+            create_named(machine, "proxy", "--replicas 0 --publish mode=host,published=8081,target=80").unwrap();
+            rewrite_stored_spec(machine, "proxy", ":8081", ":8080");
+            machine.wait_for_text("gossipctl service inspect proxy", "8080");
+            machine.swarm.docker("service scale --detach proxy=1");
             wait_for_replicas(&machine.swarm, "proxy", "1/1");
 
-            machine.install(present_programs());
             wait_for_answers(machine, "proxy");
             let advice = wait_for("the finding", || remedy(machine.host, "service admin on nodes where service proxy"));
             let (command, _) = advice.split_once("docker ").unwrap().1.split_once(',').unwrap();

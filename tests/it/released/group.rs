@@ -78,6 +78,13 @@ fn post_of(endpoint: &Value) -> Value {
     serde_json::from_str(endpoint["labels"]["notify.post"].as_str().unwrap_or("null")).unwrap()
 }
 
+/// A post without the fields that depend on the services agent.
+fn without_alerts(post: &Value) -> Value {
+    let mut fields = post.as_object().unwrap().clone();
+    fields.retain(|key, _| !["told", "begun", "sees_services", "saw_services"].contains(&key.as_str()));
+    fields.into()
+}
+
 #[test]
 fn outages_of_a_released_version_are_listed_and_a_notifier_gives_them_the_same_hashes() {
     for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.9.0")) {
@@ -99,8 +106,12 @@ fn outages_of_a_released_version_are_listed_and_a_notifier_gives_them_the_same_h
         let _notifier = Running(notify.spawn().unwrap());
         wait_for("the recorded hashes in a new post", || {
             let new = post_of(&founder.get("/v1/endpoints/notify.ops").json());
-            let lost = lost(&old, &new, &["instance", "messages"]);
-            if lost.is_empty() && new["instance"] != old["instance"] { Ok(()) } else { Err(format!("{lost:?} {new}")) }
+            // The node, `ledger` and `queue`. Other recorded alerts need a services agent.
+            let told = new["told"].as_array().map_or(&[][..], Vec::as_slice);
+            let is_same = told.len() == 3 && told.iter().all(|hash| old["told"].as_array().unwrap().contains(hash));
+            let lost = lost(&without_alerts(&old), &new, &["instance", "messages"]);
+            let is_new = new["instance"] != old["instance"];
+            if is_same && lost.is_empty() && is_new { Ok(()) } else { Err(format!("{lost:?} {new}")) }
         });
     }
 }
