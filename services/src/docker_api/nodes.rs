@@ -286,7 +286,9 @@ impl Api {
     }
 
     pub(super) async fn leave(&self, request: &Request) -> Reply {
-        let left = self.client.leave(&LeaveRequest { force: request.is_set("force"), stay_out: false }).await;
+        // As in a Swarm, the node does not return at its next boot. Outside a cluster, only a plain leave is an error.
+        let stay_out = self.client.self_info().await?.cluster.is_some();
+        let left = self.client.leave(&LeaveRequest { force: request.is_set("force"), stay_out }).await;
         left.map_err(|error| match kind(&error) {
             Some(ProblemKind::NotInCluster) => refuse(503, "This node is not part of a swarm"),
             // Docker's status for the last manager, too.

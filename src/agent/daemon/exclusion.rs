@@ -18,7 +18,7 @@ pub(in crate::agent) enum Exclusion {
     Removed,
     /// `node rm`, with a founder's token.
     RemovedFounder,
-    /// `leave --stay-out`.
+    /// `gossipctl leave`.
     Left,
 }
 
@@ -29,7 +29,7 @@ impl Exclusion {
             Self::Removed | Self::RemovedFounder => {
                 "this machine was removed from its cluster, so it does not join again with the token that it had"
             }
-            Self::Left => "this machine has left its cluster with --stay-out, so it does not join by itself",
+            Self::Left => "this machine has left its cluster, so it does not join by itself",
         }
     }
 }

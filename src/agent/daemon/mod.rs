@@ -769,7 +769,7 @@ impl Daemon {
         let _held = self.membership_lock.lock().await;
         let mut outcome = LeaveResponse::default();
         let store_decision = self.state.write(move |dir| dir.set_stays_out(stay_out).map_err(Problem::internal));
-        // An operator learns of the option from the warning of a plain leave.
+        // A machine that has left through the API, or waits for its seeds, can still be kept out.
         if stay_out && self.membership().is_none() {
             return store_decision.await.map(|()| outcome);
         }

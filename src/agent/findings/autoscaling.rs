@@ -77,7 +77,9 @@ impl Autoscaling {
         if self.is_lone_founder {
             return Some((
                 format!("this node has founded a cluster of its own with an outdated token: {newer}"),
-                format!("{NEW_TOKEN}; then run 'gossipctl leave --force' and 'systemctl restart gossipd' here"),
+                format!(
+                    "{NEW_TOKEN}; then run 'gossipctl leave --force --rejoin' and 'systemctl restart gossipd' here"
+                ),
             ));
         }
         let error = self.seeds.join_error.as_ref().filter(|_| is_apart)?;
@@ -103,7 +105,7 @@ impl Autoscaling {
             "this machine and the seed at {} have the same identity, because gossipd has run on the disk that they were copied from: each machine is a cluster of its own",
             self.seeds.copy?
         );
-        let remedy = "run 'gossipctl leave --force' and 'systemctl restart gossipd' on all of these machines but one; delete the state directory before you make an image";
+        let remedy = "run 'gossipctl leave --force --rejoin' and 'systemctl restart gossipd' on all of these machines but one; delete the state directory before you make an image";
         Some((what, remedy.to_owned()))
     }
 

@@ -109,7 +109,7 @@ struct NodeFile {
     /// The fingerprint of the token that this machine had when the node with this id was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     removed_token: Option<(NodeId, String)>,
-    /// The node with this id has left with `--stay-out`.
+    /// The node with this id has left, and does not join by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stays_out: Option<NodeId>,
     /// The boot of the machine in which the stored endpoints got their health.

@@ -119,9 +119,9 @@ fn copies_of_a_founder_report_their_identity_until_one_has_left() {
     copy.start();
     group.set_seeds([&first, &copy]);
     for node in [&first, &copy] {
-        assert!(wait_for_text(node, "identity-conflict", true).contains("'gossipctl leave --force'"));
+        assert!(wait_for_text(node, "identity-conflict", true).contains("'gossipctl leave --force --rejoin'"));
     }
-    assert_eq!(copy.ctl(&["leave", "--force"]).code, 0);
+    assert_eq!(copy.ctl(&["leave", "--force", "--rejoin"]).code, 0);
     copy.terminate_and_restart();
     let all = [first, copy].map(joined);
     wait_all_ready(&all.each_ref());

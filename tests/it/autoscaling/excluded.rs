@@ -54,16 +54,23 @@ fn worker_whose_token_file_was_missing_at_its_removal_stays_out_when_the_file_is
 }
 
 #[test]
-fn machine_that_has_left_joins_at_its_next_start_unless_the_advice_of_leave_is_followed() {
+fn machine_that_has_left_stays_out_unless_it_was_told_to_rejoin() {
     let group = Group::prepare();
     let (manager, mut worker) = (group.form(&["m1"], &[]).remove(0), group.member("w1"));
-    assert!(worker.ctl(&["leave"]).stderr.contains("'gossipctl leave --stay-out'"));
-    worker.ctl(&["leave", "--stay-out"]).ok();
-    worker.terminate_and_restart();
-    wait_for_text(&worker, JOIN_BY_HAND, true);
-    join_as_printed(&worker, &manager);
+    for commands in [&[&["leave"][..]][..], &[&["leave", "--rejoin"], &["leave", "--stay-out"]]] {
+        for command in commands {
+            worker.ctl(command).ok();
+        }
+        worker.terminate_and_restart();
+        wait_for_text(&worker, JOIN_BY_HAND, true);
+        join_as_printed(&worker, &manager);
+    }
 
-    assert_eq!(worker.ctl(&["leave"]).code, 0);
+    assert!(worker.ctl(&["leave", "--rejoin"]).ok().contains("joins again"));
+    worker.terminate_and_restart();
+    wait_for_text(&worker, "Managers:", true);
+
+    assert_eq!(worker.post("/v1/cluster/leave", "{}").json()["joins_again"], true);
     worker.terminate_and_restart();
     wait_for_text(&worker, "Managers:", true);
 }

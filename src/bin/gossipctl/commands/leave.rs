@@ -16,17 +16,24 @@ pub(crate) struct LeaveArgs {
     /// Leave even if this node is the last manager. Without a manager, no node can join the cluster
     #[arg(short, long)]
     force: bool,
-    /// Do not join again with the configured token at the next start of gossipd. Also works after a leave
+    /// Do not join again with the configured token at the next start of gossipd. This is the default; the option also works on a
+    /// node that has already left
     #[arg(long)]
     stay_out: bool,
+    /// Join again with the configured token at the next start of gossipd, as a new node. For shutdown scripts
+    #[arg(long, conflicts_with = "stay_out")]
+    rejoin: bool,
 }
 
 /// Runs `leave`.
 pub(crate) async fn run(socket: &Path, args: &LeaveArgs) -> Result<Outcome, Failure> {
     let client = Client::connect(socket).await?;
     let before = client.status().await.ok().map(|report| report.cluster);
-    let answer = client.leave(&LeaveRequest { force: args.force, stay_out: args.stay_out }).await?;
-    if args.stay_out && matches!(before, Some(None)) {
+    let is_outside = matches!(before, Some(None));
+    // Outside a cluster, the plain command is an error.
+    let stay_out = args.stay_out || !args.rejoin && !is_outside;
+    let answer = client.leave(&LeaveRequest { force: args.force, stay_out }).await?;
+    if stay_out && is_outside {
         return Ok(Outcome::data("This node is in no cluster, and does not join by itself.\n"));
     }
     let mut outcome = Outcome::data("Node left the cluster.\n");
@@ -43,9 +50,9 @@ pub(crate) async fn run(socket: &Path, args: &LeaveArgs) -> Result<Outcome, Fail
         format!("this node was not active: to join again without taking work, add '--availability {availability}' to 'gossipctl join'")
     }));
     outcome.warnings.extend(answer.has_held_ca_key.then(|| ca::key_copy_warning("this machine")));
-    outcome.warnings.extend(answer.joins_again.then(|| {
-        "a token is configured, so this machine joins again at the next start of gossipd; 'gossipctl leave --stay-out' prevents that".to_owned()
-    }));
+    if answer.joins_again {
+        outcome.out.push_str("It joins again at the next start of gossipd.\n");
+    }
     Ok(outcome)
 }
 
