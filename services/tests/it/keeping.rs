@@ -34,11 +34,13 @@ fn assert_refused(host: &Host, line: &str, reason: &str) {
     assert!(!has_succeeded && printed.contains(reason), "{line}: {printed}");
 }
 
-/// Backs a host up. Returns the warning, if there is one.
+/// Backs a host up. Returns what the backup lacks. Only a worker's backup succeeds in spite of that.
 fn back_up(host: &Host, name: &str) -> Option<String> {
     let (has_succeeded, printed) = run(host, &gossipctl(host, &format!("backup {}", host.log(name).display())));
-    assert!(has_succeeded, "{printed}");
-    printed.lines().find_map(|line| line.strip_prefix("Warning: the backup lacks ")).map(str::to_owned)
+    let words = Vec::from_iter(printed.split_whitespace()).join(" ");
+    let lacks = words.split_once("the backup lacks ").map(|(_, lacks)| lacks.to_owned());
+    assert_eq!(has_succeeded, lacks.as_ref().is_none_or(|lacks| lacks.contains("is a worker")), "{printed}");
+    lacks
 }
 
 /// Waits until the findings of a host have all of some texts, and none of others.
@@ -128,10 +130,15 @@ fn create_data(swarm: &Swarm<'_>) {
 fn backup_has_all_or_says_what_it_lacks(swarm: &mut [Swarm<'_>]) {
     let (manager, worker) = (swarm[0].host, swarm[1].host);
     let lacks = back_up(worker, "worker.tar").unwrap();
-    assert!(lacks.contains("secrets old, pw, ") && lacks.ends_with("back up a manager"), "{lacks}");
+    assert!(lacks.contains("secrets old, pw, ") && lacks.contains("up a manager"), "{lacks}");
+    assert!(worker.log("worker.tar").exists());
+
+    assert_eq!(back_up(manager, "all.tar"), None);
+    let complete = fs::read(manager.log("all.tar")).unwrap();
     swarm[0].agent = None;
     let lacks = back_up(manager, "all.tar").unwrap();
-    assert!(lacks.contains("secrets old, pw, ") && lacks.ends_with("start both, and back up again"), "{lacks}");
+    assert!(lacks.contains("secrets old, pw, ") && lacks.contains("both, and back up again"), "{lacks}");
+    assert!(fs::read(manager.log("all.tar")).unwrap() == complete && manager.log("all.tar.partial").exists());
     swarm[0].restart();
     wait_for_agent(manager);
     assert_eq!(back_up(manager, "all.tar"), None);

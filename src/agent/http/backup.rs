@@ -59,6 +59,10 @@ async fn backup(State(daemon): App, _: MayWrite) -> Result<Response, Problem> {
         Some(membership) => services_data::for_backup(membership).await?,
         None => Part::default(),
     };
+    // An incomplete backup does not replace the outdated one.
+    if let (Some(_), Some(trust)) = (&lacks, trust) {
+        trust.note_backup(former).await;
+    }
     let mut archive: Box<dyn AsyncRead + Send + Unpin> = Box::new(File::from(file));
     // The secrets are passed on, and never written to the disk of this daemon.
     if let Some(data) = data {

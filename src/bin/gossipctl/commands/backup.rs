@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use crate::client::Client;
 use crate::files::{NewFile, is_special};
 use crate::output::{Exit, Failure, Outcome};
+use crate::record::Role;
 
 /// Bytes that are written at once, at most.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -30,25 +31,52 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BackupArgs {
     /// File for the backup. It contains private keys: of this node, and on a manager of the cluster's CA. A manager's backup also
-    /// has the secrets, logins and large configs of services; a warning says if some are missing
+    /// has the secrets, logins and large configs of services; if some are missing, FILE stays as it is,
+    /// the archive goes to FILE.partial, and the command fails
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
 /// Runs `backup`. A file that exists is replaced when the new backup is complete.
 pub(crate) async fn run(socket: &Path, BackupArgs { file }: BackupArgs) -> Result<Outcome, Failure> {
-    let name = file.display();
+    let client = Client::connect(socket).await?;
+    let (archive, lacks) = client.backup().await?;
+    // A worker has no secrets, so its backup is as complete as it can be.
+    let is_partial = lacks.is_some() && !client.member("self").await.is_ok_and(|own| own.role == Some(Role::Worker));
+    let path = if is_partial && !is_special(&file) { partial(&file) } else { file.clone() };
+
+    let name = path.display();
     let failed = |error: io::Error| Failure::new(Exit::Failed, format!("no backup in {name}: {error}"));
-    let (archive, lacks) = Client::connect(socket).await?.backup().await?;
-    let mut new = NewFile::create(&file, 0o600).map_err(failed)?;
+    let mut new = NewFile::create(&path, 0o600).map_err(failed)?;
     copy(archive, new.file()).await.and_then(|()| new.finish()).map_err(failed)?;
+
     let mut outcome = Outcome::default();
+    let lacks = lacks.map(|lacks| format!("the backup lacks {lacks}"));
+    if is_partial {
+        let place = if path == file {
+            String::new()
+        } else {
+            format!(
+                ". {} is unchanged; the partial backup, with the private keys of this node, is in {name}",
+                file.display()
+            )
+        };
+        outcome.failures.extend(lacks.map(|lacks| Failure::new(Exit::Failed, lacks + &place)));
+        return Ok(outcome);
+    }
     // Text would be a part of an archive on stdout.
     if !is_special(&file) {
         outcome.out = format!("Backup written to {name}. It contains the private keys of this node: keep it secret.\n");
     }
-    outcome.warnings.extend(lacks.map(|lacks| format!("the backup lacks {lacks}")));
+    outcome.warnings.extend(lacks);
     Ok(outcome)
+}
+
+/// The name of an incomplete backup, which must not replace a complete one.
+fn partial(file: &Path) -> PathBuf {
+    let mut name = file.as_os_str().to_owned();
+    name.push(".partial");
+    name.into()
 }
 
 async fn copy(mut archive: impl AsyncRead + Unpin, out: &mut File) -> io::Result<()> {
