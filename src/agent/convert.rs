@@ -15,6 +15,7 @@ use gossipd_core::record::spec::{SpecValue, Subject};
 use gossipd_core::record::{NodeId, NodeMeta, Role, Status, base36_encode, network as record, spec};
 use gossipd_core::wire::certificate::ca_digest;
 
+use super::endpoints::check_logins;
 use super::time::rfc3339;
 use crate::session::SnapshotItem;
 
@@ -72,7 +73,8 @@ pub(super) fn api_endpoint(name: EndpointName, endpoint: &record::Endpoint, down
 /// # Errors
 /// `bad-request` for an address that cannot be parsed.
 pub(super) fn parse_endpoint(spec: EndpointSpec) -> Result<(Option<EndpointId>, record::Endpoint), Problem> {
-    let EndpointSpec { id, service, task, state, addresses, mac, ports, aliases, task_aliases, labels } = spec;
+    let EndpointSpec { id, service, task, state, addresses, mac, ports, aliases, task_aliases, mut labels } = spec;
+    check_logins::strip(&mut labels);
     let bad = |error: NetworkError| ProblemKind::BadRequest.problem(error.to_string());
     let addresses: Result<Vec<Cidr>, _> = addresses.iter().map(|text| text.parse().map_err(bad)).collect();
     let port = |Port { protocol, published, target, mode }| PublishedPort { protocol, published, target, mode };

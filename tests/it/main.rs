@@ -22,6 +22,7 @@ mod bad_days;
 mod boot;
 mod browser;
 mod ca;
+mod check_logins;
 mod clocks;
 mod cloud_init;
 mod cluster;

@@ -91,7 +91,11 @@ fn endpoint_rm_after_the_stop_of_a_unit_leaves_a_trace_only_if_the_unit_has_fail
         Output::of(remove.env("SERVICE_RESULT", result).env("EXIT_STATUS", status)).ok();
     }
     for node in &nodes {
-        wait_for_services(node, "failed gone, killed gone");
+        wait_for("both services to be gone", || {
+            let mut gone = Vec::from_iter(report(node).gone.into_iter().map(|gone| gone.name));
+            gone.sort();
+            if gone == ["failed", "killed"] { Ok(()) } else { Err(gone.join(", ")) }
+        });
     }
 }
 

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use gossipd_client::api::check_traffic_labels;
+use gossipd_client::api::{CHECK_LOGIN_REFUSAL, check_traffic_labels, check_without_login};
 use gossipd_core::record::dns_problem;
 use gossipd_core::record::network::{Cidr, HOST_NETWORK};
 use gossipd_core::reserved::idle_monitor_label;
@@ -16,7 +16,7 @@ use crate::agent::endpoints::health_checks::Check;
 /// Messages about the directory, as `FILE:LINE: MESSAGE`.
 #[derive(Debug, Default)]
 pub(in crate::agent) struct Review {
-    /// Services that cannot be registered.
+    /// Services that cannot be registered as they are written.
     pub(in crate::agent) errors: Vec<String>,
     /// Valid, but probably not what the writer has meant.
     pub(in crate::agent) warnings: Vec<String>,
@@ -84,6 +84,9 @@ fn doubts(service: &Registration, has_label_table: bool) -> Vec<String> {
 
 /// The checks of a write that need no cluster.
 fn check(service: &Registration) -> Result<(), String> {
+    if check_without_login(&service.spec.labels).is_some() {
+        return Err(CHECK_LOGIN_REFUSAL.to_owned());
+    }
     let (_, mut endpoint) = parse_endpoint(service.spec.clone()).map_err(|problem| problem.detail)?;
     if endpoint.addresses.is_empty() && service.network == HOST_NETWORK {
         // It stands for the address of the node.

@@ -2,6 +2,7 @@
 //!
 //! The daemon runs checks over HTTP and TCP, `gossipctl endpoint add --check-command` runs commands.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use crate::record::network::CHECK_FAILURE_LABEL;
@@ -18,6 +19,17 @@ pub const CHECK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 pub const CHECK_FALL_DEFAULT: u32 = 2;
 /// Default number of passes in a row.
 pub const CHECK_RISE_DEFAULT: u32 = 1;
+
+/// Why `gossipctl endpoint add` and `gossipd validate` refuse a check for which [`check_without_login`] returns a URL.
+pub const CHECK_LOGIN_REFUSAL: &str = "the URL of the check contains a login, which gossipd does not send, and which all nodes could read; \
+    check a page without a login, or run curl with 'gossipctl endpoint add --check-command'";
+
+/// The URL of the check in these labels, without its `user:password@`. `None`: it contains no login.
+pub fn check_without_login(labels: &BTreeMap<String, String>) -> Option<String> {
+    let (scheme, rest) = labels.get(CHECK_LABEL)?.split_once("://")?;
+    let (login, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
+    Some(format!("{scheme}://{}", rest.get(login.len() + 1..)?))
+}
 
 /// Settings of a health check, as options and files have them. `None`: the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

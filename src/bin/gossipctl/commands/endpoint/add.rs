@@ -27,8 +27,9 @@ use tokio::time::{sleep, timeout};
 
 use super::retire::DISABLE_DEADLINE;
 use crate::api::{
-    CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_RISE_DEFAULT, CHECK_TIMEOUT_DEFAULT,
-    CheckSettings, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse, LeaseRequest, Port, Streak,
+    CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_LOGIN_REFUSAL, CHECK_RISE_DEFAULT,
+    CHECK_TIMEOUT_DEFAULT, CheckSettings, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse,
+    LeaseRequest, Port, Streak, check_without_login,
 };
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::loopback::{self, Listens};
@@ -174,6 +175,9 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         }
     }
     labels.extend(args.check_host.clone().map(|host| (CHECK_HOST_LABEL.to_owned(), host)));
+    if check_without_login(&labels).is_some() {
+        return Err(Failure::new(Exit::Usage, CHECK_LOGIN_REFUSAL));
+    }
     let spec = EndpointSpec {
         state: if check_command.is_some() { EndpointState::Unhealthy } else { EndpointState::Enabled },
         addresses: address.clone(),
