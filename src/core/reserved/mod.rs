@@ -1,7 +1,7 @@
 //! What the daemon and its programs agree on, beside the types of the API: each name and each form is defined here, once.
 //!
-//! Released structs and the protocol are frozen, so a feature travels in a label, a register or a line of JSON. The bytes of such a form
-//! stay as they are. This module is not part of the API: `gossipd-client` exports only the constants that it has released.
+//! The daemon knows no services, so their features travel in labels, registers and lines of JSON. The bytes of such a form
+//! stay as they are. This module is not part of the API: `gossipd-client` exports only the constants that programs need.
 //!
 //! | module | content |
 //! |---|---|

@@ -207,7 +207,7 @@ impl<'a> Replay<'a> {
         match &record.line {
             // The daemon has stopped, or a new stream begins.
             None | Some(Line::Hello(_)) => *view = StreamState::default(),
-            Some(Line::Item(Item { object })) => match object {
+            Some(Line::Item(Item { object, .. })) => match object {
                 Object::Members { value } => view.put_member(value.id, Some(value)),
                 Object::Endpoints { value } => view.put_endpoint((value.node, value.id), Some(value)),
                 _ => {}

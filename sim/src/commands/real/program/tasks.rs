@@ -53,8 +53,10 @@ impl Table {
                 self.node = Some(hello.node);
             }
             Some(Line::Synced(_)) => self.former.clear(),
-            Some(Line::Item(Item { object: Object::Members { value } })) => self.put_member(value, at_us),
-            Some(Line::Item(Item { object: Object::Endpoints { value } })) => return self.put_endpoint(value, service),
+            Some(Line::Item(Item { object: Object::Members { value }, .. })) => self.put_member(value, at_us),
+            Some(Line::Item(Item { object: Object::Endpoints { value }, .. })) => {
+                return self.put_endpoint(value, service);
+            }
             Some(Line::Change(change)) => match &change.values {
                 Values::Members { new: Some(member), .. } => self.put_member(member, at_us),
                 Values::Endpoints { new: Some(new), .. } => return self.put_endpoint(new, service),
