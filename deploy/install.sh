@@ -193,8 +193,6 @@ copy_files() {
       *) put "$root$file" "$file" "$(stat -c %a "$root$file")" ;;
     esac
   done
-  # The tarball of 0.7.0 had this drop-in. It would replace an operator's value.
-  [ "$1" != gossipd ] || rm -f /usr/lib/systemd/system/system.slice.d/10-gossipd.conf
   # An operator may already have a script with such a name.
   [ "$1" != gossipd ] || mkdir -p /etc/gossipd/notify /etc/gossipd/render /etc/gossipd/answer /etc/gossipd/services.d || true
   systemd-sysusers "$1.conf"

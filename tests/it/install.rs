@@ -235,10 +235,7 @@ fn machine_without_apt_joins_with_the_tarball_and_prints_no_token() {
     }
     machine.refuses_changed(&[("*/SHA256SUMS", "no good signature"), ("*/*.tar.gz", "does not have the checksum")]);
 
-    let former_drop_in = "/usr/lib/systemd/system/system.slice.d/10-gossipd.conf";
-    machine.0.sh(&format!("install -D /dev/null {former_drop_in}")).ok();
     let joined = machine.install("--join 10.130.27.1 --token-file /run/token");
-    assert!(!machine.0.path(former_drop_in).exists());
     assert!(joined.code == 0 && !format!("{joined:?}").contains(&token), "{joined:#?}");
     assert!(manager.ctl(&["members"]).ok().contains("10.130.27.207:7946"));
     assert!(machine.0.path("/usr/lib/systemd/system/gossipd.service").exists());
