@@ -79,9 +79,9 @@ fn post_of(endpoint: &Value) -> Value {
 }
 
 /// A post without the fields that depend on the services agent.
-fn without_alerts(post: &Value) -> Value {
+fn without_agent(post: &Value) -> Value {
     let mut fields = post.as_object().unwrap().clone();
-    fields.retain(|key, _| !["told", "begun", "sees_services", "saw_services"].contains(&key.as_str()));
+    fields.retain(|key, _| !["told", "sees_services"].contains(&key.as_str()));
     fields.into()
 }
 
@@ -106,10 +106,11 @@ fn outages_of_a_released_version_are_listed_and_a_notifier_gives_them_the_same_h
         let _notifier = Running(notify.spawn().unwrap());
         wait_for("the recorded hashes in a new post", || {
             let new = post_of(&founder.get("/v1/endpoints/notify.ops").json());
-            // The node, `ledger` and `queue`. Other recorded alerts need a services agent.
-            let told = new["told"].as_array().map_or(&[][..], Vec::as_slice);
-            let is_same = told.len() == 3 && told.iter().all(|hash| old["told"].as_array().unwrap().contains(hash));
-            let lost = lost(&without_alerts(&old), &new, &["instance", "messages"]);
+            // No services agent runs here. If the recorded notifier has had one, that is one more alert.
+            let [old_told, told] = [&old, &new].map(|post| post["told"].as_array().cloned().unwrap_or_default());
+            let count = old_told.len() + usize::from(old["saw_services"] == true);
+            let is_same = told.len() == count && old_told.iter().all(|hash| told.contains(hash));
+            let lost = lost(&without_agent(&old), &new, &["instance", "messages"]);
             let is_new = new["instance"] != old["instance"];
             if is_same && lost.is_empty() && is_new { Ok(()) } else { Err(format!("{lost:?} {new}")) }
         });
