@@ -10,6 +10,7 @@
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`recovery`] | the moment after this node's isolation |
+//! | [`singletons`] | which rules for services with one replica are in effect |
 //! | [`ports`] | published ports that several services have |
 //! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
 
@@ -22,6 +23,7 @@ pub(crate) mod pasts;
 pub(crate) mod ports;
 mod recovery;
 pub(crate) mod report;
+mod singletons;
 pub(crate) mod stamps;
 mod tasks;
 pub(crate) mod view;
@@ -56,7 +58,7 @@ use crate::model::attached::Attached;
 use crate::model::document::{Document, FileSpec};
 use crate::model::net::Subnet;
 use crate::model::network::{Membership, NetworkSpec};
-use crate::model::protocol::{NETWORK, Rules};
+use crate::model::protocol::NETWORK;
 use crate::model::resources::Amounts;
 use crate::model::service::ServiceSpec;
 use crate::model::settings::{self, Settings};
@@ -291,14 +293,6 @@ impl Tables {
         self.turn(me) == Some(0)
     }
 
-    /// The host names of nodes whose agents do not know these rules.
-    #[allow(dead_code, reason = "rules that are newer than the neighbouring version wait for these nodes")]
-    pub(crate) fn nodes_before(&self, rules: Rules) -> Vec<String> {
-        let present = self.members.iter().filter(|member| member.status != Status::Left);
-        let open = present.filter(|member| member.services_agent.is_some_and(|agent| Rules::of(agent) < rules));
-        open.map(|member| self.host_name(member.id)).collect()
-    }
-
     /// Whether this machine [shuts down](crate::agent::shutdown).
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.own().is_some_and(Member::is_shutting_down)
@@ -528,8 +522,8 @@ mod tests {
             json!({ "id": id(n), "address": "10.130.0.1:7946", "status": status, "since": "", "incarnation": 0, "self": n == 1,
                 "generation": 0, "labels": {}, "degraded": [], "services_agent": agent })
         };
-        let outdated = |others: &[Value]| {
-            let members = others.iter().cloned().chain([member(1, "ready", Some(5))]);
+        let knows_rules = |others: &[Value]| {
+            let members = others.iter().cloned().chain([member(1, "ready", Some(11))]);
             let tables = SharedTables::new();
             tables.apply(&Update::Snapshot {
                 revision: 1,
@@ -539,16 +533,16 @@ mod tests {
                 endpoints: Vec::new(),
                 conflicts: Vec::new(),
             });
-            tables.snapshot().nodes_before(Rules::V5).len()
+            tables.snapshot().knows_singletons()
         };
-        for (status, agent, count) in [
-            ("ready", None, 0),
-            ("down", Some(5), 0),
-            ("ready", Some(4), 1),
-            ("down", Some(2), 1),
-            ("left", Some(4), 0),
+        for (status, agent, expected) in [
+            ("ready", None, true),
+            ("down", Some(11), true),
+            ("ready", Some(8), false),
+            ("down", Some(8), false),
+            ("left", Some(8), true),
         ] {
-            assert_eq!(outdated(&[member(2, status, agent)]), count, "{status} {agent:?}");
+            assert_eq!(knows_rules(&[member(2, status, agent)]), expected, "{status} {agent:?}");
         }
     }
 }

@@ -6,6 +6,7 @@
 //! | [`service`], [`network`], [`attached`] | the views: of a service, of an overlay network, of a container that a user has attached |
 //! | [`protections`] | what the id of a service or network promises |
 //! | [`writers`], [`data`] | where the tasks of a service write, and whether two may run at once |
+//! | [`singleton`] | services with one replica |
 //! | [`placement`], [`template`] | where tasks can run; what differs for each task |
 //! | [`schema`] | the table of all fields of Docker's requests |
 //! | [`stored`], [`equality`], [`fields`] | by that table: the stored form; whether two specs have the same tasks; which fields are refused |
@@ -40,6 +41,7 @@ pub(crate) mod resources;
 pub(crate) mod schema;
 pub(crate) mod service;
 pub(crate) mod settings;
+pub(crate) mod singleton;
 pub(crate) mod stored;
 pub(crate) mod tar;
 pub(crate) mod task;

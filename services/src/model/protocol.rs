@@ -57,7 +57,7 @@ impl Rules {
 }
 
 /// The number of this agent: the minor version that has last changed what agents agree on. All nodes list it.
-pub(crate) const AGENT_NUMBER: u16 = 8;
+pub(crate) const AGENT_NUMBER: u16 = 11;
 
 /// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";
