@@ -67,7 +67,7 @@ use crate::model::volumes::known::KnownVolumes;
 use crate::model::volumes::machine::Machine;
 use crate::model::{equality, placement};
 use crate::planner::plan::Service;
-use crate::planner::service::{Version, planned_service};
+use crate::planner::service::{Version, add_singleton_rules, planned_service};
 use crate::planner::sharing;
 
 /// That of the interfaces of containers.
@@ -337,6 +337,9 @@ impl Tables {
         let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
         let (spec, reaching) = self.resolve(document);
         let mut service = planned_service(&document.id, Version::of(document), &spec, members);
+        if self.knows_singletons() {
+            add_singleton_rules(&mut service, &spec);
+        }
         if spec.has_host_port() {
             let others = self.services.all().filter(|other| other.id != document.id);
             service.rival_ports = others.flat_map(|other| other.spec.host_ports()).collect();

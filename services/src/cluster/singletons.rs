@@ -3,6 +3,7 @@
 use gossipd::record::Status;
 
 use super::Tables;
+use crate::model::document::Document;
 use crate::model::singleton::SINGLETON_AGENT;
 
 impl Tables {
@@ -10,5 +11,24 @@ impl Tables {
     pub(crate) fn knows_singletons(&self) -> bool {
         let mut present = self.members.iter().filter(|member| member.status != Status::Left);
         present.all(|member| member.services_agent.is_none_or(|agent| agent >= SINGLETON_AGENT))
+    }
+
+    /// See [`Service::runs_alone`](crate::planner::plan::Service::runs_alone).
+    pub(crate) fn runs_alone(&self, document: &Document) -> bool {
+        document.spec.runs_alone() && self.knows_singletons()
+    }
+
+    /// Whether the new task of an update starts before the old task on its node stops.
+    pub(crate) fn starts_first(&self, document: &Document) -> bool {
+        document.spec.starts_first(document.is_rollback) && !self.is_updated_alone(document)
+    }
+
+    /// Whether a second task of a slot may run on the node of the first task.
+    pub(crate) fn allows_two_on_node(&self, document: &Document) -> bool {
+        document.spec.allows_two_on_node(document.is_rollback) && !self.is_updated_alone(document)
+    }
+
+    fn is_updated_alone(&self, document: &Document) -> bool {
+        document.spec.is_updated_alone(document.is_rollback) && self.knows_singletons()
     }
 }

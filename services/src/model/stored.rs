@@ -10,10 +10,8 @@ use std::net::IpAddr;
 
 use serde_json::{Map, Value, json};
 
-use super::document::Spec as _;
 use super::json::{entry, field, is_blank, list, object, path, path_mut, text, without_nulls};
 use super::schema::{CHOSEN_PORTS, DROPPED, Field, Fill, Form, RESTART_POLICY, SERVICE, Shape, UPDATE};
-use super::service::ServiceSpec;
 
 /// What a request says beyond its type.
 #[derive(Debug, Default)]
@@ -239,14 +237,12 @@ fn complete(mut spec: Value) -> Value {
 }
 
 /// Adds the values that clients show for what is not set, to a spec that is [`shown`].
+///
+/// An unset order stays unset. It depends on the number of replicas, and clients would store it with their next update.
 pub(crate) fn insert_defaults(spec: &mut Value) {
-    let typed = ServiceSpec::parse(spec);
-    for (name, is_rollback) in [("UpdateConfig", false), ("RollbackConfig", true)] {
+    for name in ["UpdateConfig", "RollbackConfig"] {
         let Some(config) = entry(spec, name).map(object) else { continue };
         fill(config, &UPDATE, &[Fill::Stored, Fill::Asked]);
-        if let Some(order) = entry(config, "Order").filter(|order| is_blank(order)) {
-            *order = if typed.starts_first(is_rollback) { "start-first" } else { "stop-first" }.into();
-        }
     }
     if let Some(template) = entry(spec, "TaskTemplate") {
         let mut policy = json!({});

@@ -104,7 +104,7 @@ impl ServiceSpec {
     }
 
     /// Whether the user wants two tasks of a slot for a moment.
-    fn asks_for_two(&self, is_rollback: bool) -> bool {
+    pub(super) fn asks_for_two(&self, is_rollback: bool) -> bool {
         self.update_config(is_rollback).order == Some(Order::StartFirst)
     }
 
@@ -127,8 +127,8 @@ impl ServiceSpec {
             && self.shared_files().any(|source| !source.contains(".Node."))
     }
 
-    /// Whether the new task of an update starts before the old one stops. Docker's default is the other way round, but only this way nothing is
-    /// ever missing.
+    /// Whether the new task of an update starts before the old one stops, unless the service is a [singleton](super::singleton). Docker's default
+    /// is the other way round, but only this way no replica is ever missing.
     pub(crate) fn starts_first(&self, is_rollback: bool) -> bool {
         self.update_config(is_rollback).order != Some(Order::StopFirst) && self.allows_two_on_node(is_rollback)
     }

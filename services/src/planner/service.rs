@@ -143,6 +143,8 @@ pub(crate) fn planned_service<'a>(
         volumes: volumes(id, spec, version),
         shares_data: spec.mode != Mode::Global && shares_data(spec, version),
         is_exclusive: is_exclusive(spec, version),
+        runs_alone: false,
+        drain_stops_first: false,
         reaching: None,
         is_stack_growing: false,
         runs: None,
@@ -150,6 +152,12 @@ pub(crate) fn planned_service<'a>(
         may_move: spec.may_move(),
         job: spec.job_concurrency.map(|concurrent_max| Job { concurrent_max }),
     }
+}
+
+/// Adds the rules that apply once all agents know [singletons](crate::model::singleton).
+pub(crate) fn add_singleton_rules(service: &mut Service, spec: &ServiceSpec) {
+    service.runs_alone = spec.runs_alone();
+    service.drain_stops_first = spec.asks_to_stop_first();
 }
 
 #[cfg(test)]

@@ -347,7 +347,7 @@ async fn docker_api_answers_as_released_versions_do() {
             let request = line["request"].as_str().unwrap();
             let (status, mut answer) = ask(&socket, &request.replace('"', "%22"), &line["body"]).await;
             assert_eq!(Some(status), line["status"].as_u64(), "{request}: {answer}");
-            let (mut recorded, mut changing) = (line["answer"].clone(), &[][..]);
+            let (mut recorded, mut changing) = (line["answer"].clone(), Vec::new());
             if is_before(&version, "0.2.0") {
                 recorded = without_phantoms(&recorded);
                 answer = with_first_network(answer);
@@ -355,7 +355,7 @@ async fn docker_api_answers_as_released_versions_do() {
             if is_before(&version, "0.3.0") {
                 recorded = with_present_mode(&with_network_ids(without_exit_codes(recorded), &networks));
                 // They numbered the versions of an object in another way, and named no containers of a network.
-                changing = &["Index", "Containers"];
+                changing.extend(["Index", "Containers"]);
             }
             if is_before(&version, "0.4.0") {
                 answer = without_pool(answer);
@@ -366,7 +366,11 @@ async fn docker_api_answers_as_released_versions_do() {
                     recorded["Options"] = answer["Options"].clone();
                 }
             }
-            assert_eq!(lost(&recorded, &answer, changing), [""; 0], "{request}");
+            if is_before(&version, "0.11.0") && request.contains("insertDefaults") {
+                // They showed a computed order, which clients then stored.
+                changing.push("Order");
+            }
+            assert_eq!(lost(&recorded, &answer, &changing), [""; 0], "{request}");
         }
     }
 }

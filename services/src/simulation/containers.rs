@@ -193,7 +193,9 @@ fn engine_that_does_not_list_its_containers_delays_no_stop() {
 fn start_writes_the_endpoint_only_when_other_nodes_need_it() {
     tell([1, 1], async |world, _| {
         world.take_writes();
-        world.store(5, &web()).await;
+        let mut spec = web();
+        spec["UpdateConfig"]["Order"] = "start-first".into();
+        world.store(5, &spec).await;
         let written = world.take_writes().into_iter().map(|endpoint| {
             let record: TaskRecord = serde_json::from_str(&endpoint.labels[TASK_LABEL]).unwrap();
             (record.state.word(), endpoint.state == EndpointState::Enabled)
@@ -220,11 +222,15 @@ fn paused_task_runs_on_and_an_ended_task_is_replaced() {
 }
 
 #[test]
-fn task_that_shares_a_folder_keeps_its_slot_until_its_container_has_ended() {
+fn singleton_or_task_that_shares_a_folder_keeps_its_slot_until_its_container_has_ended() {
     let folder = json!([{ "Type": "bind", "Source": "/srv", "Target": "/srv" }]);
-    for (mounts, state) in [(folder, State::Running), (Value::Null, State::Shutdown)] {
+    for (mounts, order, state) in [
+        (folder, "start-first", State::Running),
+        (Value::Null, "", State::Running),
+        (Value::Null, "start-first", State::Shutdown),
+    ] {
         let mut spec = web_with("Mounts", mounts);
-        spec["UpdateConfig"] = Value::Null;
+        spec["UpdateConfig"]["Order"] = order.into();
         with_task(&spec.clone(), async |world, task| {
             world.lock().machines[0].dockerd.ignored = Some(Call::Stop);
             spec["Mode"] = json!({ "Replicated": { "Replicas": 0 } });

@@ -199,7 +199,7 @@ fn first_start_and_task_that_only_reads_wait_for_no_node_that_is_away() {
         reader.start(1).await;
         assert_eq!(reader.place(), 2);
         reader.world.begin(2, Fault::PowerCut);
-        wait(8).await;
+        wait(23).await;
         reader.assert_whole();
     });
 }

@@ -28,6 +28,7 @@
 //! | [`sequences`] | commands that were recorded on a Docker Swarm |
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
 //! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
+//! | [`singletons`] | trials of services with one replica; rule 14 |
 //! | [`containers`] | stories about one machine: records of other versions, an engine that answers in part |
 //! | [`passes`] | how often agents plan; rule 13 |
 //! | [`costs`] | the work that one spec, record or announcement can cause |
@@ -54,6 +55,7 @@
 //!     task. When a task has answered for 30 s, no such manager says that the service is down.
 //! 12. Whatever has crashed before, no step makes the tasks of a service less even than new tasks have to.
 //! 13. A full pass at a random moment decides nothing new ([`audit`]).
+//! 14. A singleton has one task while all nodes and agents reach each other, and all engines answer.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
 //! some seconds on one core. `100..200:25` asks for 25 steps. `databases_keep` takes the same variable.
@@ -88,6 +90,7 @@ mod ports;
 mod restarts;
 mod scale_down;
 mod sequences;
+mod singletons;
 mod slots;
 mod spread;
 mod story;
@@ -179,6 +182,8 @@ struct World {
     may_repeat: bool,
     /// [`gossip::protocol`] connects the daemons.
     has_real_protocol: bool,
+    /// Since when no machine has a fault that hides its tasks from the others.
+    well_since: Instant,
     trace: Vec<String>,
     /// The first rule that was broken.
     broken: Option<String>,
@@ -236,6 +241,7 @@ impl World {
             settled: BTreeSet::new(),
             may_repeat: false,
             has_real_protocol: false,
+            well_since: Instant::now(),
             trace: Vec::new(),
             broken: None,
         }
@@ -262,6 +268,9 @@ impl World {
     fn tick(&mut self) {
         if let Some(decision) = audit::MISSED.take() {
             self.report(format!("missed wake-up: {decision}"));
+        }
+        if let Some(twin) = self.second_task_of_singleton().filter(|_| self.broken.is_none()) {
+            self.report(twin);
         }
         let all = self.all();
         for (sender, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {

@@ -57,6 +57,7 @@ fn scale_down_of_a_service_without_data_also_returns_when_the_surplus_tasks_have
         let without_data = |mut spec: Value| {
             spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
                 json!([{ "Type": "bind", "Source": "/srv/settings", "Target": "/settings", "ReadOnly": true }]);
+            spec["UpdateConfig"]["Order"] = "start-first".into();
             spec
         };
         create_and_update(&first, [database(1, 2), database(2, 2)].map(without_data)).await;

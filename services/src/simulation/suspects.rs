@@ -13,6 +13,7 @@ use crate::model::mutants::Mutant;
 fn machine_that_is_silent_for_three_seconds_keeps_its_task() {
     for machines in [2, 3] {
         trial(1, [machines; 2], "web", async |mut web| {
+            web.spec["UpdateConfig"]["Order"] = "start-first".into();
             web.start(1).await;
             let place = web.place();
             web.world.have(place, Fault::Partition, 3).await;
@@ -28,6 +29,7 @@ fn task_leaves_a_silent_machine_when_it_is_down_and_a_machine_without_gossipd_at
     for (seed, fault, is_early) in [(1, Fault::PowerCut, false), (1, Fault::Gossipd, true), (3, Fault::PowerCut, true)]
     {
         trial(seed, [3, 3], "web", async |mut web| {
+            web.spec["UpdateConfig"]["Order"] = "start-first".into();
             web.start(1).await;
             web.world.begin(web.place(), fault);
             wait(3).await;

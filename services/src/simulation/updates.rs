@@ -70,6 +70,8 @@ fn scale_after_the_end_of_an_update_is_not_shown_as_complete_before_its_tasks_ru
 fn update_that_fails_is_rolled_back_by_the_next_manager_if_the_first_manager_does_not_act() {
     tell([3, 3], async |world, _| {
         let (mut careful, last) = (spec("careful", 1, 1), world.operator(2).unwrap());
+        // The update of a singleton would wait for its node, which may be that manager.
+        careful["UpdateConfig"]["Order"] = "start-first".into();
         last.deploy(&careful).await.unwrap();
         world.calm().await;
         world.begin(0, Fault::Deaf);

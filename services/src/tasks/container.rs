@@ -5,7 +5,7 @@
 //!   counts as running when the agents of all nodes have that.
 //! * A task that stops leaves the mesh first. Its container stops when the agents of all nodes have that.
 //! * A task that stops keeps its networks and its host name until its container has ended: clusters hand their data over.
-//! * A task with data counts as ended only when its container is known to have ended. Without the engine, its processes tell.
+//! * A task with data, or a singleton, counts as ended only when its container is known to have ended. Without the engine, its processes tell.
 //!
 //! # Endpoint of a task that starts
 //! Each write travels to all nodes, so each one has a purpose there:
@@ -124,8 +124,8 @@ pub(crate) struct TaskContainer {
     pub(crate) address: Option<IpAddr>,
     /// The task keeps data on this node.
     pub(crate) is_pinned: bool,
-    /// The task writes data that a second task could harm.
-    pub(crate) has_data: bool,
+    /// The task keeps its slot until its container is known to have ended: it has data, or is a singleton.
+    pub(crate) holds_slot: bool,
     /// Its slot starts no other container, on any node.
     pub(crate) is_only_run: bool,
     /// Its work is done when its program ends without an error.
@@ -227,7 +227,7 @@ impl TaskContainer {
                 && self.witness(true).has_ended_alone().await.unwrap_or(false);
             Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
         };
-        let Some(container) = self.record.container.as_ref().filter(|_| self.has_data) else { return by_engine.await };
+        let Some(container) = self.record.container.as_ref().filter(|_| self.holds_slot) else { return by_engine.await };
 
         tokio::select! {
             biased;
@@ -239,11 +239,11 @@ impl TaskContainer {
         Ok(Stopped::default())
     }
 
-    /// Stops the container of a task that has failed, or is no longer wanted. If it has data, this returns only when it has ended.
+    /// Stops the container of a task that has failed, or is no longer wanted. If it holds its slot, this returns only when it has ended.
     pub(crate) async fn end(&self) -> Result<Stopped> {
         loop {
             match self.stop().await {
-                Err(error) if self.has_data => tracing::warn!("task {}: {error:#}", self.name),
+                Err(error) if self.holds_slot => tracing::warn!("task {}: {error:#}", self.name),
                 stopped => return stopped,
             }
             sleep(STOP_RETRY).await;
@@ -395,7 +395,7 @@ impl TaskContainer {
             self.stop_earlier().await?;
         }
         self.record.container = Some(container.clone());
-        if self.has_data {
+        if self.holds_slot {
             self.record.data.signal = self.access.engine.inspect(&container).await?.config.stop_signal;
             // The next process of the agent may have to find the container without the engine. And the other nodes have to know of an only
             // run before it begins.
@@ -436,7 +436,7 @@ impl TaskContainer {
             Err(error) => Err(error),
         };
         match now {
-            Err(error) if self.has_data => {
+            Err(error) if self.holds_slot => {
                 // The engine may be back by the end of the container.
                 let error = self.access.classify(error).await;
                 self.end().await?;
@@ -542,7 +542,7 @@ impl TaskContainer {
             let engine = &self.access.engine;
             let found = engine.inspect(container).await;
             if found.is_ok()
-                || !self.has_data
+                || !self.holds_slot
                 || !engine.without_process([container.to_owned()].into()).await.is_empty()
             {
                 return Ok((found?, was_away));

@@ -56,7 +56,9 @@ fn tasks_stay_with_a_silent_node_for_three_heartbeats() {
         let [first, _, third] = machines else { unreachable!() };
         first.swarm.docker("swarm update --dispatcher-heartbeat 4s");
         first.swarm.docker("node update --availability pause swarm1");
-        first.swarm.docker(&format!("service create --detach --name web --constraint node.hostname!=swarm2 {SLEEP}"));
+        // A singleton would wait that long without the setting.
+        let options = "--update-order start-first --constraint node.hostname!=swarm2";
+        first.swarm.docker(&format!("service create --detach --name web {options} {SLEEP}"));
         wait_for_replicas(&first.swarm, "web", "1/1");
         first.swarm.docker("node update --availability active swarm1");
         let begun = Instant::now();

@@ -77,6 +77,10 @@ pub(crate) struct Service {
     pub(crate) shares_data: bool,
     /// No two tasks of one slot may run.
     pub(crate) is_exclusive: bool,
+    /// The service is a [singleton](crate::model::singleton), and its user has not asked for `start-first`.
+    pub(crate) runs_alone: bool,
+    /// Its user has asked for `stop-first`.
+    pub(crate) drain_stops_first: bool,
     /// What its tasks run ([`Task::runs`]), if a task of this node has an earlier version.
     pub(crate) runs: Option<u64>,
     /// The number that the agent of a node needs to start its tasks.
@@ -117,6 +121,8 @@ impl Service {
             is_stack_growing: false,
             shares_data: false,
             is_exclusive: false,
+            runs_alone: false,
+            drain_stops_first: false,
             runs: None,
             agent_min: 0,
             may_move: true,
@@ -144,6 +150,11 @@ impl Service {
 
     pub(crate) fn reaches_volumes(&self, node: NodeId) -> bool {
         self.reaching.as_ref().is_none_or(|nodes| nodes.contains(&node))
+    }
+
+    /// Whether a task starts only when the last task of its slot has ended, or its node has been silent for long.
+    pub(crate) const fn has_one_task_per_slot(&self) -> bool {
+        self.is_exclusive || self.runs_alone
     }
 
     pub(super) const fn has_data(&self) -> bool {

@@ -44,6 +44,9 @@
 //! 16. **The [history](mod@history) of a slot** has a limit in the whole cluster. The ended tasks on which another rule depends stay.
 //! 17. **A host port** that a task of another service has keeps a task from that node ([`ports`]). An update that brings such a port moves
 //!     the task, or waits.
+//! 18. **A singleton** ([`Service::runs_alone`]) stops first, and gets a substitute late, as in rule 6. But unless it has data, it needs no
+//!     larger majority than other services, and a node without its agent loses it.
+//! 19. **An explicit `stop-first`** ([`Service::drain_stops_first`]) changes rule 3 only: the task stops when its successor is ready to start.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -242,7 +245,7 @@ impl<'a> Planner<'a> {
 
     /// Of two tasks of one slot, the lower one stays. If only one may run, the substitute does: the original's node was away.
     fn order<'b>(&self, task: &'b Task) -> (bool, Reverse<u64>, i32, &'b str) {
-        let rank = if self.service.is_exclusive { -task.rank } else { task.rank };
+        let rank = if self.service.has_one_task_per_slot() { -task.rank } else { task.rank };
         let is_astray = self.service.has_homes() && self.view.storage.is_given_up(task) || self.is_displaced(task);
         (is_astray, Reverse(task.version), rank, &task.id)
     }

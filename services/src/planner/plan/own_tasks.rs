@@ -1,4 +1,4 @@
-//! The next step of each task of this node: the planner's rules 2, 3 and 6.
+//! The next step of each task of this node: the planner's rules 2, 3, 6, 18 and 19.
 
 use super::{Action, Planner, Reason, STABLE_MS, Task};
 use crate::model::mutants::Mutant;
@@ -36,6 +36,22 @@ impl<'a> Planner<'a> {
             .any(|other| other.state == State::Claimed && other.is_ready && self.view.is_reached(other.node))
     }
 
+    /// Whether a task has to end before the next task of its slot starts on another node.
+    fn ends_first(&self, task: &Task) -> bool {
+        let Self { view, service, .. } = self;
+        // New constraints move all tasks at once. If these stopped first, the service would have none.
+        let is_drain = || !self.stays(task) && (view.is_drained(task.node) || task.version == service.version);
+        service.has_one_task_per_slot() || service.drain_stops_first && is_drain()
+    }
+
+    /// Whether another node has taken over while the node of a task was away.
+    fn is_replaced(&self, task: &Task) -> bool {
+        self.others(task).any(|other| {
+            let has_begun = other.state.has_begun() && self.view.is_up(other.node);
+            other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
+        })
+    }
+
     fn next_step(&self, task: &Task) -> Option<Action> {
         if self.service.job.is_some() && task.version < self.service.version {
             return stop(task, Reason::Outdated);
@@ -68,7 +84,7 @@ impl<'a> Planner<'a> {
                 let is_before = other.version >= task.version && other.rank <= task.rank;
                 let stays = view.is_up(other.node) && self.stays(other);
                 // Nothing may run beside the other one.
-                stays && (is_before || service.is_exclusive)
+                stays && (is_before || service.has_one_task_per_slot())
             }
         };
         // A task that moves here to balance the nodes leaves the other one running until it serves.
@@ -91,10 +107,12 @@ impl<'a> Planner<'a> {
             return None;
         }
         let id = task.id.clone();
-        if service.is_exclusive && !task.is_ready {
+        let must_wait = self.others(task).any(|other| other.state != State::Claimed && self.ends_first(other));
+        // While a substitute is only claimed, the original may return and stay.
+        let is_substitute = service.runs_alone && task.rank > 0;
+        if (service.is_exclusive || must_wait || is_substitute) && !task.is_ready {
             return Some(Action::Prepare { task: id });
         }
-        let must_wait = service.is_exclusive && self.others(task).any(|other| other.state != State::Claimed);
         let is_free = self.earlier_writer(task).is_none() && (!service.has_data() || self.may_fill(task.slot));
         (is_free && (!must_wait || Mutant::StartsBesideWriter.is_active())).then_some(Action::Start { task: id })
     }
@@ -102,22 +120,26 @@ impl<'a> Planner<'a> {
     /// A task that does not serve yet holds up no update, which may be what cures it.
     fn next_of_starting(&self, task: &Task) -> Option<Action> {
         // The successor may never serve: its engine may hang.
-        if self.service.is_exclusive && !self.stays(task) && self.has_successor(task) {
+        if self.ends_first(task) && !self.stays(task) && self.has_successor(task) {
             return stop(task, Reason::Moved);
+        }
+        if self.service.runs_alone && self.is_replaced(task) {
+            return stop(task, Reason::Duplicate);
         }
         let is_due = self.is_outdated(task) && self.may_update(task) && !self.waits(task.slot);
         if is_due { stop(task, Reason::Outdated) } else { None }
     }
 
     fn next_of_running(&self, task: &Task) -> Option<Action> {
-        let Self { view, service, .. } = self;
+        let service = self.service;
         let others = || self.others(task);
         let serving = |other: &&Task| self.serves(other) && self.stays(other);
         if !self.stays(task) {
             let is_replaced = others().filter(serving).any(|other| self.has_served(other, SERVING_MS));
             let is_excluded = service.eligible.is_empty() && task.version == service.version;
             // Nothing else may run beside it, so it makes room for one that is ready to take its place.
-            let makes_room = service.is_exclusive && self.has_successor(task);
+            let has_substitute = service.runs_alone && self.is_replaced(task);
+            let makes_room = self.ends_first(task) && self.has_successor(task) || has_substitute;
             let is_global = service.mode == Mode::Global;
             let may_stop = is_replaced || is_global || is_excluded || makes_room || Mutant::DrainsAtOnce.is_active();
             return if may_stop { stop(task, Reason::Moved) } else { None };
@@ -127,12 +149,7 @@ impl<'a> Planner<'a> {
             let after = if is_return && other.rank == 0 { STABLE_MS } else { SERVING_MS };
             (self.order(other) < self.order(task) || Mutant::BothGiveWay.is_active()) && self.has_served(other, after)
         };
-        // Its node was away, and another one has taken over.
-        let is_replaced = |other: &Task| {
-            let has_begun = other.state.has_begun() && view.is_up(other.node);
-            other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
-        };
-        let must_end = service.is_exclusive && others().any(is_replaced);
+        let must_end = service.has_one_task_per_slot() && self.is_replaced(task);
         if must_end || others().filter(serving).any(is_beaten) && !Mutant::NeitherGivesWay.is_active() {
             return stop(task, Reason::Duplicate);
         }

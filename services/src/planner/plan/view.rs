@@ -16,7 +16,7 @@ use crate::planner::homes::Storage;
 const SETTLE_MS: u64 = 600;
 /// How long a node is down before its tasks no longer count, in milliseconds.
 const DOWN_GRACE_MS: u64 = 500;
-/// The wait for a silent node with exclusive services, whose tasks may write on where they are: as long as Docker Swarm waits. A short fault of the network
+/// The wait for a silent node with exclusive services or singletons, whose tasks may run on where they are: as long as Docker Swarm waits. A short fault of the network
 /// starts no second task.
 pub(crate) const EXCLUSIVE_GRACE_MS: u64 = 15_000;
 /// How long a node lacks its agent before its claims, and its tasks without data, no longer count, in milliseconds. gossipd takes about 5 s
@@ -74,8 +74,11 @@ impl View<'_> {
     pub(super) fn counts(&self, task: &Task, service: &Service) -> bool {
         let has_written = task.state != State::Claimed && !task.data.volumes.is_empty();
         let is_bound = service.has_homes() && has_written && !self.storage.is_given_up(task);
-        let grace_ms =
-            if service.is_exclusive { self.hold_ms(task.node, &task.data) } else { self.grace_ms(DOWN_GRACE_MS) };
+        let grace_ms = if service.has_one_task_per_slot() {
+            self.hold_ms(task.node, &task.data)
+        } else {
+            self.grace_ms(DOWN_GRACE_MS)
+        };
         let may_write =
             task.state != State::Claimed && (service.has_data() || service.is_pinned || !task.data.is_none());
         self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
@@ -128,10 +131,13 @@ impl View<'_> {
         service.is_pinned || self.is_welcome(service, node)
     }
 
+    pub(super) fn is_drained(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_none_or(|node| node.availability == Availability::Drain)
+    }
+
     /// Whether a node is not drained, and meets the constraints of a service.
     pub(super) fn is_welcome(&self, service: &Service, node: NodeId) -> bool {
-        let is_drained = self.nodes.get(&node).is_none_or(|node| node.availability == Availability::Drain);
-        !is_drained && service.eligible.contains(&node)
+        !self.is_drained(node) && service.eligible.contains(&node)
     }
 
     /// Why a node gets no new tasks of a service, whatever tasks it has.

@@ -146,7 +146,7 @@ impl Containers {
             return listed.map(drop);
         } else {
             own.access.set_engine_away(true);
-            end_tasks_without_engine(own).await?;
+            end_tasks_without_engine(own, &self.steps).await?;
         }
         if own.me().is_some() {
             if is_ready && !own.access.local.is_leaving() {
@@ -190,7 +190,7 @@ impl Containers {
                 // The last process was stopping it, or it has lost its processes and was started again.
                 State::Running if task.address.is_none() => left.push(id.clone()),
                 // The last process has started it, or the engine may be doing so.
-                State::Starting if is_alive || phase == Some(Phase::Created) && own.has_data(id) => {
+                State::Starting if is_alive || phase == Some(Phase::Created) && own.holds_slot(id) => {
                     match container
                         .and_then(|container| Some((container, address(own, container)?)))
                         .filter(|_| is_alive)
@@ -265,8 +265,9 @@ pub(super) async fn withdraw_vanished(own: &mut OwnTasks, containers: &BTreeSet<
     }
 }
 
-/// The engine is away. Tasks with data end with their processes, and all others now.
-async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
+/// The engine is away. Tasks with data end with their processes, and all others now. Another node will replace a singleton, so the agent
+/// stops its processes.
+async fn end_tasks_without_engine(own: &mut OwnTasks, steps: &Steps) -> Result<()> {
     let live = own.idle(|own| own.record.state.is_live());
     if live.is_empty() {
         return Ok(());
@@ -276,12 +277,14 @@ async fn end_tasks_without_engine(own: &mut OwnTasks) -> Result<()> {
 
     for id in live {
         let container = own.get(&id).and_then(|own| own.record.container.as_deref());
-        if !own.has_data(&id)
+        if !own.holds_slot(&id)
             || container.is_none_or(|id| ended.contains(id))
             || Mutant::SilentEngineEndsWriters.is_active()
         {
             own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));
             own.publish(&id).await?;
+        } else if !own.has_data(&id) {
+            steps.stop(own, &id);
         }
     }
     Ok(())

@@ -31,8 +31,8 @@
 //! Containers run on while the agent does not. It finds its tasks in gossipd, and their containers by name. Containers with its
 //! label that belong to no task are stopped and removed. Its node gets no new tasks meanwhile.
 //!
-//! # Tasks with data
-//! Such a task ([`OwnTasks::has_data`]) is live until its container is known to have ended: a live task holds its slot on all nodes.
+//! # Tasks with data, and singletons
+//! Such a task ([`OwnTasks::holds_slot`]) is live until its container is known to have ended: a live task holds its slot on all nodes.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -343,7 +343,7 @@ impl Runner {
 
         let is_present = |address: IpAddr| subnet.has(address) || Some(address) == host;
         for id in self.own.idle(|own| own.address.is_some_and(|address| !is_present(address))) {
-            if self.own.has_data(&id) {
+            if self.own.holds_slot(&id) {
                 self.stop(&id);
                 continue;
             }
@@ -359,6 +359,14 @@ impl Runner {
 
     fn lacks_port(&self, document: &Document) -> bool {
         !self.own.taken_ports(document).is_empty()
+    }
+
+    /// Whether the next task of a slot may start while a task stops for this reason.
+    fn may_overlap(&self, document: &Document, reason: Reason) -> bool {
+        let tables = self.own.access.tables.snapshot();
+        let spec = &document.spec;
+        let stops_first = spec.may_run_alone_again() || reason == Reason::Moved && spec.asks_to_stop_first();
+        tables.allows_two_on_node(document) && !(stops_first && tables.knows_singletons())
     }
 
     /// Carries out an action. A reason against it belongs into the planner, unless an earlier action of the same pass is that reason.
@@ -386,7 +394,7 @@ impl Runner {
             (Some(document), Action::Update { task }) => {
                 let Some(OwnTask { record, .. }) = self.own.get(&task) else { return Ok(()) };
                 let record = TaskRecord::new(record.slot, (document.version, record.rank), State::Starting);
-                let starts_first = document.spec.starts_first(document.is_rollback) && self.has_room(&document);
+                let starts_first = self.own.access.tables.snapshot().starts_first(&document) && self.has_room(&document);
                 let new = self.own.create(&document, record).await?;
                 self.own.set_runs(&new, &document);
                 self.start(&new, &document, (!starts_first).then_some(task), false).await?;
@@ -397,7 +405,7 @@ impl Runner {
                 if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
                     return self.own.remove(&task).await;
                 }
-                if own.is_busy || self.own.has_data(&task) {
+                if own.is_busy || self.own.holds_slot(&task) {
                     self.stop(&task);
                     return Ok(());
                 }
@@ -408,8 +416,7 @@ impl Runner {
                     document.as_ref().is_some_and(|document| is_moved(document) && document.spec.may_linger());
                 // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
                 let has_ports = !own.record.host_ports.is_empty();
-                if !has_ports && document.is_some_and(|document| document.spec.allows_two_on_node(document.is_rollback))
-                {
+                if !has_ports && document.is_some_and(|document| self.may_overlap(&document, reason)) {
                     self.own.set_state(&task, State::Shutdown, None);
                 }
                 self.steps.stop_after(&mut self.own, &task, lingers);

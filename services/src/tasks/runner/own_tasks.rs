@@ -226,6 +226,13 @@ impl OwnTasks {
         self.get(id).is_some_and(|task| task.has_data(&self.access.tables.snapshot()))
     }
 
+    /// Whether a task keeps its slot until its container is known to have ended: it has data, or is a singleton.
+    pub(super) fn holds_slot(&self, id: &str) -> bool {
+        let tables = self.access.tables.snapshot();
+        let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
+        self.has_data(id) || document.is_some_and(|document| tables.runs_alone(document))
+    }
+
     /// The values of a task for templates.
     pub(super) fn names(&self, tables: &Tables, id: &str, document: &Document) -> Option<Names> {
         Some(Names::new(&document.spec, &document.id, tables.members.get(self.me?)?, id))
@@ -606,7 +613,7 @@ impl OwnTasks {
 
     /// What a step needs to know of a task.
     pub(super) fn container(&self, id: &str) -> TaskContainer {
-        let (own, has_data) = (self.tasks.get(id).cloned(), self.has_data(id));
+        let own = self.tasks.get(id).cloned();
         let record = own.as_ref().map_or_else(|| TaskRecord::new(0, (0, 0), State::Shutdown), |own| own.record.clone());
         let may_run = own.as_ref().filter(|own| own.is_busy || own.record.state.is_live());
         let address = may_run.and_then(|own| own.held.as_ref()).map(|held| held.address);
@@ -614,7 +621,7 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         let document = tables.services.find(&service.id);
         let is_pinned = document.is_some_and(|document| is_pinned(&tables.resolved(document), Version::of(document)));
-        let is_alone = document.is_some_and(|document| !document.spec.allows_two_on_node(document.is_rollback));
+        let is_alone = document.is_some_and(|document| !tables.allows_two_on_node(document));
         let login = tables.secrets.find(&login_name(&service.id));
         let login = login.and_then(|secret| Reference::parse(&secret.spec.data));
         TaskContainer {
@@ -624,7 +631,7 @@ impl OwnTasks {
             record,
             address,
             is_pinned,
-            has_data,
+            holds_slot: self.holds_slot(id),
             is_only_run: self.runs_once(id) && document.is_some_and(|document| document.spec.mode != Mode::Global),
             can_complete: self.can_complete(id),
             is_alone,

@@ -250,7 +250,7 @@ impl Steps {
                 Exit::untold(state, Some(format!("the container has ended; {error:#}")))
             });
             // The container is unhealthy, or the engine has not answered.
-            if task.has_data && exit.state == State::Failed && exit.code.is_none() {
+            if task.holds_slot && exit.state == State::Failed && exit.code.is_none() {
                 exit.code = task.end().await.ok().and_then(|stopped| stopped.code);
             }
             Some(Done::Task(id, TaskEvent::Ended(exit)))

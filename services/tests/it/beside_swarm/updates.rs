@@ -12,8 +12,7 @@ const ROLLS_BACK: &str = "--update-failure-action rollback --update-monitor 1h -
 
 scenarios! {
     shared;
-    update_of_a_service_without_data_starts_first: |side| update_order(side, "plain", ""),
-        "start, update: start die", "`start-first` is the default";
+    update_of_a_single_replica_stops_first: |side| update_order(side, "plain", "");
     update_with_a_folder_of_the_host_stops_first:
         |side| update_order(side, "folder", "--mount type=bind,source=/run,target=/data");
     update_with_a_volume_stops_first:
