@@ -95,7 +95,7 @@ fn api_answers_while_the_node_is_in_no_cluster() {
     assert!(id.len() == 25 && id.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()), "{id}");
     let expected = json!({
         "id": id, "hostname": "idle", "version": env!("CARGO_PKG_VERSION"), "state": "inactive", "cluster": null,
-        "dns_domain": "gossip.internal",
+        "dns_domain": "gossip.internal", "restart_grace_s": 10,
     });
     assert_eq!(own.json(), expected);
     let health = node.get("/v1/health");

@@ -29,6 +29,7 @@ use crate::host::{logging, metrics};
 use crate::status::outages::Judge;
 use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
+use crate::tasks::fence::Fence;
 use crate::tasks::{hidden_names, runner, volumes_file};
 use crate::writes::Writes;
 use crate::{dns, mesh};
@@ -38,8 +39,9 @@ const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an agent without the socket from systemd waits for gossipd: a script may start both at once.
 const START_GRACE: Duration = Duration::from_secs(5);
 
-/// Connects to gossipd. Containers that have a socket of this agent reach their engine until then.
-async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>) -> Result<Client> {
+/// Connects to gossipd. Containers that have a socket of this agent reach their engine until then. An agent that may have to
+/// fence a task does not give up.
+async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>, fence: &mut Fence) -> Result<Client> {
     let connected = Client::connect(socket).await;
     let Err(error) = connected else { return Ok(connected?) };
     tracing::warn!("{error}");
@@ -51,10 +53,19 @@ async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>) -> 
             }
         }
     };
-    let Some(tasks) = tasks else { return Ok(timeout(START_GRACE, answers).await.map_err(|_| error)?) };
+    if tasks.is_none() && !fence.has_writers() {
+        return Ok(timeout(START_GRACE, answers).await.map_err(|_| error)?);
+    }
+    let forward = async {
+        match tasks {
+            Some(tasks) => tasks.forward_all(docker).await,
+            None => std::future::pending().await,
+        }
+    };
     tokio::select! {
         client = answers => Ok(client),
-        never = tasks.forward_all(docker) => match never {},
+        never = forward => match never {},
+        never = fence.guard_without_daemon() => match never {},
     }
 }
 
@@ -124,7 +135,8 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     let tasks = TaskSocket::inherited(&engine);
     let mut docker = Docker::new(engine);
     docker.task_socket = tasks.as_ref().map(|socket| socket.path.clone());
-    let client = connect(socket, &docker, tasks.as_ref()).await?;
+    let mut fence = Fence::load(&args.state_dir, Arc::new(docker.clone()));
+    let client = connect(socket, &docker, tasks.as_ref(), &mut fence).await?;
     let (blobs, state_dir) = (Blobs::new(&args.state_dir), args.state_dir.clone());
     let api = api_of(&args, Api { judge, ..Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()) });
     let _preparing = args.docker_api.is_some().then(|| tokio::spawn(api.attached.clone().prepare_network()));
@@ -161,6 +173,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
         never = runner::run(access, &state_dir) => match never {},
+        never = fence.guard(&client, &tables, &api.local) => match never {},
         never = hidden_names::keep_hidden(&client, &docker, &tables) => match never {},
         never = watcher::follow(&docker) => match never {},
         never = engine_stop::follow(engine_stops, &docker, &api.local) => match never {},

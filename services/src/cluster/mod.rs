@@ -338,7 +338,7 @@ impl Tables {
         let (spec, reaching) = self.resolve(document);
         let mut service = planned_service(&document.id, Version::of(document), &spec, members);
         if self.knows_singletons() {
-            add_singleton_rules(&mut service, &spec);
+            add_singleton_rules(&mut service, &spec, Version::of(document));
         }
         if spec.has_host_port() {
             let others = self.services.all().filter(|other| other.id != document.id);

@@ -28,6 +28,11 @@ impl Tables {
         document.spec.allows_two_on_node(document.is_rollback) && !self.is_updated_alone(document)
     }
 
+    /// See [`Service::fenced_within_ms`](crate::planner::plan::Service::fenced_within_ms).
+    pub(crate) fn is_fenced(&self, document: &Document) -> bool {
+        !document.spec.mounts.is_empty() && self.planned(document, std::iter::empty()).fenced_within_ms.is_some()
+    }
+
     fn is_updated_alone(&self, document: &Document) -> bool {
         document.spec.is_updated_alone(document.is_rollback) && self.knows_singletons()
     }

@@ -22,6 +22,8 @@ pub(crate) struct Local {
     in_force: watch::Sender<Option<BTreeSet<Ipv4Addr>>>,
     leaves_until: watch::Sender<Option<Instant>>,
     tunnel_mtu: watch::Sender<Option<u64>>,
+    /// The names of the tasks that the fence has stopped.
+    fenced: watch::Sender<BTreeSet<String>>,
     /// None: the runner has not looked yet.
     pub(crate) volume_troubles: watch::Sender<Option<Vec<VolumeTrouble>>>,
 }
@@ -50,6 +52,15 @@ impl Local {
     pub(crate) async fn wait_for_links(&self) {
         // The sender lives as long as `self`.
         let _ = self.tunnel_mtu.subscribe().wait_for(Option::is_some).await;
+    }
+
+    pub(crate) fn set_fenced(&self, tasks: BTreeSet<String>) {
+        self.fenced.send_replace(tasks);
+    }
+
+    /// Whether a task has to end because this node has lost contact. That is no failure of the task.
+    pub(crate) fn is_fenced(&self, task: &str) -> bool {
+        self.fenced.borrow().contains(task)
     }
 
     /// Until this time, the node counts as one that is about to leave its cluster.

@@ -4,6 +4,13 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+/// The daemon's default of `restart_grace`, in seconds.
+pub(crate) const RESTART_GRACE_S_DEFAULT: u64 = 10;
+/// What a writer's node waits for contact beyond its `restart_grace`, in seconds: a gossipd that has restarted has to sync first.
+pub(crate) const FENCE_DELAY_S: u64 = 2;
+/// What other nodes wait beyond the end of a fenced task, in seconds: its node may notice a cut later than they do.
+const TAKEOVER_DELAY_S: u64 = 3;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Data {
@@ -18,11 +25,29 @@ pub(crate) struct Data {
     /// That signal; none: `SIGTERM`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) signal: Option<String>,
+    /// The task is the only writer of shared data, so it gets that signal when its node has been without contact for so many seconds.
+    /// gossipd 0.10.0 neither writes nor reads it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fence_s: Option<u64>,
 }
 
 impl Data {
     pub(crate) const fn is_none(&self) -> bool {
         self.volumes.is_empty() && self.folders.is_empty()
+    }
+
+    pub(crate) fn add_folders(&mut self, folders: Vec<String>) {
+        for folder in folders {
+            if !self.folders.contains(&folder) {
+                self.folders.push(folder);
+            }
+        }
+    }
+
+    /// How long its node has to be down until a fenced task has surely ended, in milliseconds. 0: the task is not fenced.
+    pub(crate) fn fenced_within_ms(&self) -> u64 {
+        let within_s = |fence_s: u64| fence_s.saturating_add(self.grace_s).saturating_add(TAKEOVER_DELAY_S);
+        self.fence_s.map_or(0, within_s).saturating_mul(1_000)
     }
 
     /// Whether the task writes to one of these folders, or to one that has it, or is in it.

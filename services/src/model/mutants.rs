@@ -72,6 +72,8 @@ pub(crate) enum Mutant {
     HistoryDropsFacts,
     /// A one-shot task that was stopped or lost gets a successor.
     ReplacesOnlyRun,
+    /// The only writer of shared data runs on without contact.
+    NeverFences,
 }
 
 #[cfg(test)]

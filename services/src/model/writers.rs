@@ -89,7 +89,29 @@ impl ServiceSpec {
             folders: paths.chain(remote.map(|name| format!("volume:{name}"))).collect(),
             grace_s: self.stop_grace_s,
             signal: self.stop_signal.clone(),
+            fence_s: None,
         }
+    }
+
+    /// The mounts of shared data that a slot writes alone: all of a singleton, and otherwise those with the slot in their source.
+    /// The work of a job or of a one-shot task would be lost if it were stopped, so these have none.
+    pub(crate) fn sole_mounts(&self, rules: Rules) -> impl Iterator<Item = &Mount> {
+        let runs_on = self.mode != Mode::Global && !self.is_job() && self.restart.after_failure;
+        self.mounts.iter().filter(move |mount| {
+            let source = &mount.source;
+            let is_shared = (mount.kind == MountKind::Bind || mount.is_remote(rules)) && !source.contains(".Node.");
+            let is_data = mount.may_keep_data() && !is_unique(source) && !self.is_cache(source);
+            runs_on && is_shared && is_data && (self.is_singleton() || source.contains(".Task.Slot"))
+        })
+    }
+
+    /// The same as [folders](Data::folders). `names`: the values of a task for templates.
+    pub(crate) fn sole_folders(&self, rules: Rules, names: &Names) -> Vec<String> {
+        let folder = |mount: &Mount| {
+            let source = names.expand(&mount.source).ok()?;
+            Some(if mount.kind == MountKind::Bind { source } else { format!("volume:{source}") })
+        };
+        self.sole_mounts(rules).filter_map(folder).collect()
     }
 
     /// Whether two tasks of a slot would have one host name.

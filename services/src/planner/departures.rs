@@ -16,7 +16,8 @@ const DROP_MS: u64 = 1_000;
 #[derive(Debug)]
 struct Writer {
     ending: Ending,
-    grace_ms: u64,
+    /// How long it may write on after its record has gone.
+    ends_within_ms: u64,
     /// Since when its record is gone.
     gone_ms: Option<u64>,
 }
@@ -49,7 +50,8 @@ impl Departures {
                 let (service, folders) = (ServiceId(task.service.clone()), task.data.folders.clone());
                 let ending = Ending { node: task.node, service, slot: task.slot, folders };
                 let grace_ms = task.data.grace_s.saturating_mul(1_000);
-                self.writers.insert(task.id.clone(), Writer { ending, grace_ms, gone_ms: None });
+                let ends_within_ms = EXCLUSIVE_GRACE_MS.saturating_add(grace_ms).max(task.data.fenced_within_ms());
+                self.writers.insert(task.id.clone(), Writer { ending, ends_within_ms, gone_ms: None });
             }
         }
         self.writers.retain(|_, writer| {
@@ -57,7 +59,7 @@ impl Departures {
             // Then the node itself has removed the record, after its task had ended.
             let is_there =
                 nodes.get(&writer.ending.node).is_some_and(|node| node.down_since_ms.is_none() && node.has_announced);
-            !clock.is_over(gone_ms, if is_there { DROP_MS } else { EXCLUSIVE_GRACE_MS.saturating_add(writer.grace_ms) })
+            !clock.is_over(gone_ms, if is_there { DROP_MS } else { writer.ends_within_ms })
         });
     }
 

@@ -8,6 +8,7 @@ use gossipd::api::Member;
 use super::homes::{Slots, User, Volumes};
 use super::plan::{Job, Service};
 use crate::model::cuts::Cuts;
+use crate::model::data::{Data, FENCE_DELAY_S, RESTART_GRACE_S_DEFAULT};
 use crate::model::document::Document;
 use crate::model::mutants::Mutant;
 use crate::model::past::Past;
@@ -145,6 +146,7 @@ pub(crate) fn planned_service<'a>(
         is_exclusive: is_exclusive(spec, version),
         runs_alone: false,
         drain_stops_first: false,
+        fenced_within_ms: None,
         reaching: None,
         is_stack_growing: false,
         runs: None,
@@ -155,9 +157,17 @@ pub(crate) fn planned_service<'a>(
 }
 
 /// Adds the rules that apply once all agents know [singletons](crate::model::singleton).
-pub(crate) fn add_singleton_rules(service: &mut Service, spec: &ServiceSpec) {
+pub(crate) fn add_singleton_rules(service: &mut Service, spec: &ServiceSpec, version: Version) {
     service.runs_alone = spec.runs_alone();
     service.drain_stops_first = spec.asks_to_stop_first();
+    // No other node takes over a task that has a home.
+    if spec.sole_mounts(version.rules).next().is_some() && !service.has_homes() {
+        let fence_s = Some(RESTART_GRACE_S_DEFAULT + FENCE_DELAY_S);
+        let data = Data { fence_s, grace_s: spec.stop_grace_s, ..Data::default() };
+        service.fenced_within_ms = Some(data.fenced_within_ms());
+        service.shares_data = true;
+        service.is_exclusive = true;
+    }
 }
 
 #[cfg(test)]

@@ -380,7 +380,7 @@ fn volume_of_a_global_plugin_fails_over_to_the_nodes_that_list_it() {
         let home = world.start(&first, &spec("volume", 1, 1)).await;
         assert_eq!(world.volume_findings(0), []);
         let off = tokio::spawn(world.clone().suffer(home, Fault::PowerCut, 40));
-        pause(12).await;
+        pause(22).await;
         assert!(world.running("volume").is_empty());
         pause(12).await;
         assert_eq!(world.running("volume"), [3 - home]);

@@ -491,7 +491,8 @@ impl Engine for Socket {
         Box::pin(self.change(|world| {
             let one = world.machines[self.machine].dockerd.find(container)?;
             let (name, spec) = (one.name.clone(), one.spec.clone());
-            world.check_start(self.machine, &name, &spec);
+            let (service, ..) = one.run();
+            world.check_start(self.machine, (&service, &name), &spec);
             let warm_at = Instant::now() + world.machines[self.machine].dockerd.warm_up;
             let one = world.machines[self.machine].dockerd.find(container)?;
             one.warm_at = warm_at;

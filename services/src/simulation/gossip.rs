@@ -27,6 +27,7 @@ use crate::cluster::SharedTables;
 use crate::cluster::daemon::{Answer, Daemon, Held};
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
+use crate::model::data::RESTART_GRACE_S_DEFAULT;
 use crate::model::ids::fnv1a;
 use crate::model::protocol::AGENT_NUMBER;
 use crate::model::volumes::known::Choice;
@@ -87,6 +88,7 @@ pub(super) struct Gossipd {
     pub(super) generation: u64,
     /// How far the wall clock of its machine is ahead, for the member list and the runner.
     pub(super) clock_ahead_ms: u64,
+    pub(super) restart_grace_s: u64,
     starts: u64,
     revision: u64,
     known: Knowledge,
@@ -133,6 +135,7 @@ impl Gossipd {
             is_full: false,
             generation: 1,
             clock_ahead_ms: 0,
+            restart_grace_s: RESTART_GRACE_S_DEFAULT,
             starts: 0,
             revision: 1,
             known,
@@ -346,8 +349,8 @@ impl Gossipd {
             "advertise_addr": "10.130.0.1:7946", "data_path_addr": "10.130.0.1", "certificate_expires_at": "",
             "joined": self.has_joined(), "managers": 1, "nodes": self.members.len(), "revision": self.revision,
             "degraded": Vec::from_iter(self.is_isolated.then_some(Degraded::Isolated)) });
-        let info =
-            json!({ "id": node_id(self.me), "hostname": "", "version": "", "state": "active", "cluster": cluster });
+        let info = json!({ "id": node_id(self.me), "hostname": "", "version": "", "state": "active", "cluster": cluster,
+            "restart_grace_s": self.restart_grace_s });
         serde_json::from_value(info).unwrap()
     }
 

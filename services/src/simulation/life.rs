@@ -18,6 +18,7 @@ use crate::host::clock::{SIMULATED, now_unix_ms};
 use crate::host::local::Local;
 use crate::status::{conflicts, slots};
 use crate::tasks::access::Access;
+use crate::tasks::fence::Fence;
 use crate::tasks::runner;
 
 const OBJECTS: [&str; 9] = ["web", "web2", "inner", "global", "volume", "folder", "folder2", "job", NETWORK];
@@ -93,14 +94,15 @@ impl Shared {
         let writes = self.api(machine, tables.clone()).writes;
         let state_dir = self.state_dir(machine);
         let mut world = self.lock();
-        let access = Access::new(daemon, engine, tables.clone(), local.clone(), Blobs::new(&state_dir));
+        let access = Access::new(daemon, engine.clone(), tables.clone(), local.clone(), Blobs::new(&state_dir));
         let own = &mut world.machines[machine];
-        own.holds = local.holds;
+        own.holds = local.holds.clone();
         own.gossipd.subscribe(Some(tables.clone()));
         own.dockerd.happened = happened;
         own.dockerd.happened.anything();
         let agent = async move {
-            tokio::join!(biased; runner::run(access, &state_dir), writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables),
+            let fence = Fence::load(&state_dir, engine).guard(&*writes.daemon, &writes.tables, &local);
+            tokio::join!(biased; runner::run(access, &state_dir), fence, writes.keep_objects_whole(), conflicts::report(&*writes.daemon, &writes.tables),
                 slots::report(&*writes.daemon, &writes.tables))
         };
         let (mut agent, shared) = (Box::pin(agent), self.clone());

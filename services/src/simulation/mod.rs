@@ -29,6 +29,7 @@
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
 //! | [`slots`], [`writers`], [`homes`], [`jobs`] | trials of services without data, with a folder, with a volume, and of jobs |
 //! | [`singletons`] | trials of services with one replica; rule 14 |
+//! | [`fences`] | trials of a writer whose node loses contact |
 //! | [`containers`] | stories about one machine: records of other versions, an engine that answers in part |
 //! | [`passes`] | how often agents plan; rule 13 |
 //! | [`costs`] | the work that one spec, record or announcement can cause |
@@ -41,7 +42,7 @@
 //!
 //! # Rules
 //! 1. No task starts while another one writes to its volume or folder. As the manual says, a node that the others have not heard for some time
-//!    may write to a folder beside the task that has replaced its own.
+//!    may write to a folder beside the task that has replaced its own, unless that is a singleton.
 //! 2. Each task reads what the last task of its slot has written, unless an operator has said otherwise.
 //! 3. When all faults have ended and an operator has followed the findings, each service gets its tasks with its present spec, and no other container runs.
 //! 4. Then all nodes have the same services, and can read them. Each has a virtual address, and the protections of its network.
@@ -72,6 +73,7 @@ mod data;
 mod databases;
 mod enduring;
 mod engine;
+mod fences;
 mod gossip;
 mod history;
 mod homes;
@@ -116,13 +118,14 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
 use self::data::{Disk, Writer};
-use self::engine::{Dockerd, Run};
+use self::engine::{Dockerd, Program, Run};
 pub(crate) use self::gossip::http::serve_gossipd;
 use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
 use crate::host::clock::SIMULATED;
 use crate::host::holds::Holds;
 use crate::model::mutants::{MUTANT, Mutant};
+use crate::model::protocol::Rules;
 use crate::model::service::{MountKind, ServiceSpec};
 use crate::model::task::TaskName;
 use crate::random::numbers;
@@ -296,8 +299,8 @@ impl World {
         }
     }
 
-    /// Rules 1 and 2, for a container that starts.
-    fn check_start(&mut self, machine: usize, task: &str, spec: &ServiceSpec) {
+    /// Rules 1 and 2, for a container that starts. `service`: its id.
+    fn check_start(&mut self, machine: usize, (service, task): (&str, &str), spec: &ServiceSpec) {
         self.note(&format!("node{machine} starts {task}"));
         self.open_service().into_iter().for_each(|rule| self.report(rule));
         for mount in spec.mounts.iter().filter(|mount| mount.is_written) {
@@ -306,8 +309,16 @@ impl World {
                 self.machines[other].side != self.machines[machine].side
                     || self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until)
             };
-            let counts = |other: &usize| *other == machine || !is_volume && !is_hidden(*other) && !is_hidden(machine);
-            let running = self.all().filter(counts).flat_map(|other| self.machines[other].dockerd.running());
+            let is_fenced = |other: &Program| {
+                let is_sole = |spec: &ServiceSpec| spec.is_singleton() && spec.sole_mounts(Rules::LATEST).count() > 0;
+                is_sole(spec) && is_sole(&other.spec) && other.run().0 == service
+            };
+            let counts = |other: usize, program: &Program| {
+                other == machine || !is_volume && (!is_hidden(other) && !is_hidden(machine) || is_fenced(program))
+            };
+            let running = self
+                .all()
+                .flat_map(|other| self.machines[other].dockerd.running().filter(move |program| counts(other, program)));
             // The slots of a service may share a folder. A volume may also have several services.
             let is_rival = |own: TaskName<'_>, other: TaskName<'_>| {
                 own.shares_slot(other) || !is_volume && own.service != other.service

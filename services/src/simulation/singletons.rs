@@ -201,7 +201,10 @@ fn singleton_survives_a_short_cut_and_its_replacement_stays_after_a_long_one() {
             web.world.begin(lost, Fault::Partition);
             wait(10).await;
             let tasks = web.world.operator((lost + 1) % 3).unwrap().ps("web").await;
-            assert!(tasks.iter().any(|task| task.contains("waits 15 s for its node, which may still run")), "{tasks:?}");
+            assert!(
+                tasks.iter().any(|task| task.contains("waits 15 s for its node, which may still run")),
+                "{tasks:?}"
+            );
             wait(12).await;
             web.world.end(lost, Fault::Partition);
             wait(3).await;

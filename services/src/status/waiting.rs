@@ -128,7 +128,8 @@ impl Listing {
         }
         if let Some(task) = own().find(|task| task.record.state.is_live()).filter(|_| !service.has_homes()) {
             if service.has_one_task_per_slot() {
-                let what = if service.shares_data && service.job.is_none() { "write to the same folder" } else { "run" };
+                let what =
+                    if service.shares_data && service.job.is_none() { "write to the same folder" } else { "run" };
                 return format!(
                     "waits {} s for its node, which may still {what}",
                     view.hold_ms(task.node, &task.record.data) / 1_000

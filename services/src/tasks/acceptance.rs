@@ -12,6 +12,7 @@ use super::container::{MESH_WAIT, TaskContainer};
 use crate::cluster::{ListedTask, Tables};
 use crate::model::mutants::Mutant;
 use crate::model::past::Run;
+use crate::planner::plan::Side;
 
 /// Pause between two questions. After it, a node that was cut off has the news of the others.
 const RETRY: Duration = Duration::from_secs(2);
@@ -46,19 +47,14 @@ impl TaskContainer {
     async fn is_confirmed(&self, address: Option<IpAddr>) -> bool {
         let Ok(unconfirmed) = self.publish(address, false, Vec::new(), Some(MESH_WAIT)).await else { return false };
         let tables = self.access.tables.snapshot();
-        let is_told = |member: &&Member| {
+        let is_told = |member: &Member| {
             member.status == Status::Ready
                 && (!unconfirmed.contains(&member.id) || Mutant::StartsUnconfirmed.is_active())
         };
-        // The told members among some, and all of these.
-        let count = |is_meant: fn(&Member) -> bool| {
-            let meant = || tables.members.iter().filter(|member| member.status != Status::Left && is_meant(member));
-            (meant().filter(is_told).count(), meant().count())
-        };
-        let [(told, all), (told_managers, managers)] =
-            [count(|_| true), count(|member| member.role == Some(Role::Manager))];
+        let members = tables.members.iter().filter(|member| member.status != Status::Left);
+        let told = Side::of(members.map(|member| (is_told(member), member.role == Some(Role::Manager))));
         // Of two halves, the planner lets only the half with most managers start an only run.
-        2 * told >= all && (!self.is_only_run || 2 * told > all || 2 * told_managers > managers)
+        told.has_half() && (!self.is_only_run || told.has_majority())
     }
 
     /// Whether another task has the place of this task, or its service is gone.

@@ -35,6 +35,7 @@ use super::access::{Access, Deferred, Interrupted};
 use super::config_places::Configs;
 use super::exit::{EXIT_TIMEOUT, Exit, MOUNTED, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
+use super::fence::FENCED;
 use super::files::ReadyFiles;
 use super::mounted_files;
 use crate::blobs::{Reference, secret_text};
@@ -227,7 +228,9 @@ impl TaskContainer {
                 && self.witness(true).has_ended_alone().await.unwrap_or(false);
             Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
         };
-        let Some(container) = self.record.container.as_ref().filter(|_| self.holds_slot) else { return by_engine.await };
+        let Some(container) = self.record.container.as_ref().filter(|_| self.holds_slot) else {
+            return by_engine.await;
+        };
 
         tokio::select! {
             biased;
@@ -404,6 +407,9 @@ impl TaskContainer {
             } else if !self.wait_until_accepted(place.node, address).await {
                 return Err(anyhow!("another task has come first").context(Interrupted));
             }
+        }
+        if self.access.local.is_fenced(&self.name) {
+            return Err(anyhow!(FENCED).context(Interrupted));
         }
         let started = self.start_container(&container, place.subnet).await;
         self.follow(container, (address, chosen), task.spec.ports.clone(), started).await

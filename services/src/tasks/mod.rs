@@ -6,6 +6,7 @@
 //! | [`access`] | its ways to gossipd and to the engine |
 //! | [`container`] | starts and stops the container of one task |
 //! | [`acceptance`] | whether the other nodes know of a task before it starts |
+//! | [`fence`] | stops the writers of shared data when this node has lost contact |
 //! | [`exit`] | whether a container has ended by itself, and how |
 //! | [`expected_volumes`] | the last look at the volumes of a task before it starts |
 //! | [`files`], [`config_places`], [`mounted_files`] | configs and secrets: their data, and how it gets into a container |
@@ -18,6 +19,7 @@ mod config_places;
 pub(crate) mod container;
 mod exit;
 mod expected_volumes;
+pub(crate) mod fence;
 mod files;
 pub(crate) mod hidden_names;
 pub(crate) mod mounted_files;

@@ -43,6 +43,7 @@ async fn get_self(State(daemon): App) -> Answer<SelfInfo> {
         state: if cluster.is_some() { ClusterState::Active } else { ClusterState::Inactive },
         cluster,
         dns_domain: Some(daemon.settings.dns_domain.clone()),
+        restart_grace_s: Some(daemon.settings.restart_grace_s),
     }))
 }
 

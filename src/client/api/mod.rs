@@ -179,6 +179,9 @@ pub struct SelfInfo {
     /// Domain of the names that this daemon answers for with DNS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_domain: Option<String>,
+    /// The configured `restart_grace`, in seconds. Missing from daemons of 0.10.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_grace_s: Option<u16>,
 }
 
 /// The cluster, and this node's place in it.

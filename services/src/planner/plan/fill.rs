@@ -112,6 +112,7 @@ impl Planner<'_> {
             && (!service.has_data() && !service.runs_once || view.is_informed(is_first()))
             && (service.restart.after_success || view.has_listened())
             && !(service.is_stack_growing && is_first())
+            && !self.may_have_unknown_writer()
     }
 
     /// The slots that get a task now. Those that have no choice of nodes come first.
@@ -200,10 +201,10 @@ impl Planner<'_> {
         self.turns = turns;
     }
 
-    /// The rank with which the substitute of a singleton stays, even if the lost task was a substitute itself.
+    /// The rank with which the substitute of a singleton or of a fenced task stays, even if the lost task was a substitute itself.
     fn rank_above_lost_tasks(&self, slot: u32) -> Option<i32> {
         let Self { view, service, .. } = *self;
-        if !service.runs_alone {
+        if !service.runs_alone && service.fenced_within_ms.is_none() {
             return None;
         }
         let live = view.tasks.of_service(&service.id).filter(|task| task.slot == slot && task.state.is_live());

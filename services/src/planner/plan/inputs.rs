@@ -81,6 +81,8 @@ pub(crate) struct Service {
     pub(crate) runs_alone: bool,
     /// Its user has asked for `stop-first`.
     pub(crate) drain_stops_first: bool,
+    /// Each slot is the only writer of shared data. The value is [`Data::fenced_within_ms`] for a node with default settings.
+    pub(crate) fenced_within_ms: Option<u64>,
     /// What its tasks run ([`Task::runs`]), if a task of this node has an earlier version.
     pub(crate) runs: Option<u64>,
     /// The number that the agent of a node needs to start its tasks.
@@ -123,6 +125,7 @@ impl Service {
             is_exclusive: false,
             runs_alone: false,
             drain_stops_first: false,
+            fenced_within_ms: None,
             runs: None,
             agent_min: 0,
             may_move: true,

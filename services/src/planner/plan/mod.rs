@@ -47,6 +47,8 @@
 //! 18. **A singleton** ([`Service::runs_alone`]) stops first, and gets a substitute late, as in rule 6. But unless it has data, it needs no
 //!     larger majority than other services, and a node without its agent loses it.
 //! 19. **An explicit `stop-first`** ([`Service::drain_stops_first`]) changes rule 3 only: the task stops when its successor is ready to start.
+//! 20. **The only writer of shared data** is exclusive, whatever its order is. Its node stops it after a loss of contact, and the other nodes
+//!     wait for that ([`Data::fenced_within_ms`](crate::model::data::Data::fenced_within_ms)).
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -86,6 +88,7 @@ mod ports;
 mod refusals;
 mod runs;
 mod setbacks;
+mod side;
 mod storage;
 mod survivor;
 mod tasks;
@@ -101,6 +104,7 @@ pub(crate) use self::inputs::{Job, Node, Service, Task};
 pub(crate) use self::own_node::{Delay, EngineState, MoveStep, OwnNode, TaskFacts, VolumeAccess};
 pub(crate) use self::refusals::{Refusal, Unplaced, refusal_of, unplaced};
 pub(crate) use self::runs::past;
+pub(crate) use self::side::Side;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 pub(crate) use self::tasks::{OfService, Tasks};
 use self::update::Progress;

@@ -7,6 +7,7 @@ use gossipd::record::NodeId;
 use super::{Action, EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
+use crate::model::singleton::SINGLETON_AGENT;
 use crate::model::task::State;
 use crate::model::volumes::lines::Fate;
 use crate::planner::homes::remarks::SlotRemark;
@@ -56,7 +57,7 @@ pub(crate) fn kept_apart(view: View<'_>, service: &Service) -> Vec<(Place, Strin
 pub(crate) fn hold_ms(node: Option<&Node>, data: &Data, silence_ms: Option<u64>) -> u64 {
     let is_stopping = node.is_some_and(|node| node.is_shutting_down);
     let stop_ms = if is_stopping && !data.is_none() { data.grace_s.saturating_mul(1_000) } else { 0 };
-    EXCLUSIVE_GRACE_MS.saturating_add(stop_ms).max(silence_ms.unwrap_or(0))
+    EXCLUSIVE_GRACE_MS.saturating_add(stop_ms).max(silence_ms.unwrap_or(0)).max(data.fenced_within_ms())
 }
 
 impl View<'_> {
@@ -161,6 +162,16 @@ impl Planner<'_> {
         let waiting = self.slots().into_iter().filter(|slot| self.in_slot(*slot).next().is_none() && self.waits(*slot));
         let mut actions = waiting.filter_map(restart).collect();
         self.actions.append(&mut actions);
+    }
+
+    /// Whether a node that is down may have a writer that is not fenced yet. After its restart, gossipd knows no tasks of such a node.
+    pub(super) fn may_have_unknown_writer(&self) -> bool {
+        let Self { view, service, .. } = self;
+        let Some(within_ms) = service.fenced_within_ms else { return false };
+        view.nodes.iter().any(|(id, node)| {
+            let is_unknown = node.down_since_ms.is_some() && !node.has_announced && node.agent >= SINGLETON_AGENT;
+            is_unknown && service.eligible.contains(id) && view.was_up(*id, within_ms)
+        })
     }
 
     /// The node of a task that may still write where a claimed one will: its service or its node was removed.

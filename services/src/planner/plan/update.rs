@@ -206,7 +206,8 @@ impl<'a> Planner<'a> {
     /// Whether another node should update the slot of a task, as its own node does not.
     pub(super) fn is_overdue(&self, task: &Task) -> bool {
         let Self { view, service, .. } = self;
-        let may_overlap = !service.has_one_task_per_slot() && !service.is_pinned && !service.has_data() && task.data.is_none();
+        let may_overlap =
+            !service.has_one_task_per_slot() && !service.is_pinned && !service.has_data() && task.data.is_none();
         view.has_missed_turn(service, task.node) && may_overlap && self.awaits_update(task)
     }
 

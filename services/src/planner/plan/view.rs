@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::{Availability, NodeId};
 
-use super::{Node, Refusal, Service, Task, Tasks, hold_ms};
+use super::{Node, Refusal, Service, Side, Task, Tasks, hold_ms};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::task::State;
@@ -114,12 +114,8 @@ impl View<'_> {
     /// Whether this node may fill them with tasks that share data. If a cluster is split in half, only one half may: that with most
     /// managers.
     fn may_fill_shared(&self) -> bool {
-        let has_most = |counts: fn(&Node) -> bool| {
-            let all = self.nodes.values().filter(|node| counts(node));
-            let reached = all.clone().filter(|node| is_witness(node)).count();
-            2 * reached > all.count()
-        };
-        has_most(|_| true) || has_most(|node| node.is_manager) || Mutant::BothHalvesWrite.is_active()
+        let side = Side::of(self.nodes.values().map(|node| (is_witness(node), node.is_manager)));
+        side.has_majority() || Mutant::BothHalvesWrite.is_active()
     }
 
     pub(super) fn has_majority_for(&self, service: &Service) -> bool {

@@ -60,6 +60,7 @@ use crate::blobs::exchange::has_sender;
 use crate::cluster::report::{Reporter, volume_troubles};
 use crate::host::metrics::{STARTS, TASKS};
 use crate::host::tools::LastError;
+use crate::model::data::RESTART_GRACE_S_DEFAULT;
 use crate::model::document::Document;
 use crate::model::net::Subnet;
 use crate::model::problem::Kind;
@@ -204,6 +205,7 @@ impl Runner {
             return Ok(());
         };
         self.left_since = None;
+        self.own.restart_grace_s = daemon.restart_grace_s.map_or(RESTART_GRACE_S_DEFAULT, u64::from);
         let tables = self.own.access.tables.clone();
         if !tables.snapshot().is_synced() {
             return Ok(());
@@ -227,7 +229,7 @@ impl Runner {
         self.steps.probe_ports(&self.own);
         // A node that cannot store still has to stop tasks, and to report.
         let published = self.own.publish_rest().await;
-        self.unpublished.record(&if published.is_ok() { self.own.note_shared_volumes().await } else { published });
+        self.unpublished.record(&if published.is_ok() { self.own.note_shared_data().await } else { published });
         let is_present = |service: &str, version| {
             let now = tables.snapshot();
             now.services.find(service).is_some_and(|document| document.name == service && document.version == version)
@@ -394,7 +396,8 @@ impl Runner {
             (Some(document), Action::Update { task }) => {
                 let Some(OwnTask { record, .. }) = self.own.get(&task) else { return Ok(()) };
                 let record = TaskRecord::new(record.slot, (document.version, record.rank), State::Starting);
-                let starts_first = self.own.access.tables.snapshot().starts_first(&document) && self.has_room(&document);
+                let starts_first =
+                    self.own.access.tables.snapshot().starts_first(&document) && self.has_room(&document);
                 let new = self.own.create(&document, record).await?;
                 self.own.set_runs(&new, &document);
                 self.start(&new, &document, (!starts_first).then_some(task), false).await?;
@@ -520,6 +523,9 @@ impl Runner {
 
     /// A task has not started, or has failed before it could serve.
     fn start_failed(&mut self, id: &str, exit: Exit) {
+        if self.own.access.local.is_fenced(id) {
+            return self.own.set_ended(id, exit);
+        }
         let reason = exit.error.unwrap_or_default();
         tracing::warn!("task {id}: {reason}");
         STARTS.count("failed");

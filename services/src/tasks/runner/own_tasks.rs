@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use gossipd::api::{EndpointsRequest, Port, check_traffic_labels};
+use gossipd::client::Standing;
 use gossipd::record::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use crate::blobs::Reference;
 use crate::cluster::{ListedTask, Tables};
 use crate::host::addresses::Held;
 use crate::host::clock::{new_id, now_unix_ms};
-use crate::model::data::Data;
+use crate::model::data::{Data, FENCE_DELAY_S, RESTART_GRACE_S_DEFAULT};
 use crate::model::document::{Document, Spec as _, login_name};
 use crate::model::mutants::Mutant;
 use crate::model::net::PublishedPort;
@@ -33,6 +34,7 @@ use crate::planner::service::{Version, is_pinned, runs_once};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
+use crate::tasks::fence::FENCED;
 
 const HOSTNAME_BYTES_MAX: usize = 64;
 /// How long an action has to wait until the record of its task says why. Most delays end with the next pass.
@@ -124,11 +126,13 @@ pub(super) struct OwnTasks {
     /// This node; none: it is in no cluster, or its tasks have not been read yet.
     me: Option<NodeId>,
     tasks: BTreeMap<String, OwnTask>,
+    /// The `restart_grace` of gossipd.
+    pub(super) restart_grace_s: u64,
 }
 
 impl OwnTasks {
     pub(super) const fn new(access: Arc<Access>) -> Self {
-        Self { access, me: None, tasks: BTreeMap::new() }
+        Self { access, me: None, tasks: BTreeMap::new(), restart_grace_s: RESTART_GRACE_S_DEFAULT }
     }
 
     pub(super) const fn me(&self) -> Option<NodeId> {
@@ -251,8 +255,13 @@ impl OwnTasks {
         let rules = Version::of(document).rules;
         let names = self.names(tables, id, document)?;
         // A shared volume counts as both: it gets a home again if it turns out to be no shared volume.
-        let folders = tables.resolved(document).data(rules, &names).folders;
-        Some(Data { folders, ..document.spec.data(rules, &names) })
+        let resolved = tables.resolved(document);
+        let mut data = Data { folders: resolved.data(rules, &names).folders, ..document.spec.data(rules, &names) };
+        if tables.is_fenced(document) {
+            data.add_folders(resolved.sole_folders(rules, &names));
+            data.fence_s = Some(self.restart_grace_s + FENCE_DELAY_S);
+        }
+        Some(data)
     }
 
     /// The services of this node's tasks that are gone. A service whose spec has not arrived yet, or is of a later version, exists.
@@ -388,6 +397,8 @@ impl OwnTasks {
     }
 
     pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code, at_ms }: Exit) {
+        let (state, error) =
+            if self.access.local.is_fenced(id) { (State::Shutdown, Some(FENCED.to_owned())) } else { (state, error) };
         // systemd may stop containers before their engine.
         let is_stopped = state == State::Complete && self.access.tables.snapshot().is_shutting_down();
         let state = if is_stopped { State::Shutdown } else { state };
@@ -504,16 +515,26 @@ impl OwnTasks {
         Ok(())
     }
 
-    /// Adds the volumes that have turned out to be shared to the folders of the running tasks.
-    pub(super) async fn note_shared_volumes(&mut self) -> Result<()> {
+    /// Adds the volumes that have turned out to be shared to the folders of the running tasks, and notes whether these are fenced. A
+    /// scale or the upgrade of the last agent changes that without a new task.
+    pub(super) async fn note_shared_data(&mut self) -> Result<()> {
         let tables = self.access.tables.snapshot();
-        for id in self.idle(|own| own.record.state == State::Running && !own.record.data.volumes.is_empty()) {
+        for id in self.idle(|own| own.record.state == State::Running) {
             let Some(OwnTask { service, record, .. }) = self.get(&id) else { continue };
-            let document = tables.services.find(&service.id).filter(|document| document.version == record.version);
-            let mut new = document.and_then(|document| self.data(&tables, &id, document)).unwrap_or_default().folders;
-            new.retain(|folder| !record.data.folders.contains(folder));
-            if let Some(own) = self.tasks.get_mut(&id).filter(|_| !new.is_empty()) {
-                own.record.data.folders.append(&mut new);
+            let document = tables.services.find(&service.id).filter(|document| !document.spec.mounts.is_empty());
+            let Some(document) = document else { continue };
+            let Some(present) = self.data(&tables, &id, document) else { continue };
+
+            let mut data = record.data.clone();
+            if document.version == record.version {
+                data.add_folders(present.folders);
+            }
+            // The other nodes rely on the time that they have heard last.
+            if tables.standing() == Standing::Current && !data.folders.is_empty() {
+                data.fence_s = present.fence_s;
+            }
+            if data != record.data {
+                self.change(&id, |own| own.record.data = data);
                 self.publish(&id).await?;
             }
         }
