@@ -78,7 +78,7 @@ pub(crate) fn logs_advice(arguments: &[String]) -> String {
 
 #[derive(Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// List the named volumes of all machines, also of those that are away
+    /// List the named volumes of all machines, also of those that are away, and the local folders of single replicas
     #[command(visible_alias = "list")]
     Ls,
     /// Move data to another machine. Its tasks stop meanwhile, and then start there. Deletes nothing
@@ -90,7 +90,7 @@ pub(crate) enum VolumeCommand {
         /// The machine, by host name or id
         #[arg(long)]
         node: String,
-        /// Volumes, by name
+        /// Volumes, by name, or local folders, by path
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },

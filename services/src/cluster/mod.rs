@@ -7,6 +7,7 @@
 //! | [`virtual_addresses`], [`completions`], [`pasts`] | in registers, too: one address for each service; what jobs have done; what else has happened |
 //! | [`tasks`] | the tasks of all nodes, from their endpoints |
 //! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
+//! | [`folders`] | which local folders a singleton stays with |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`recovery`] | the moment after this node's isolation |
@@ -18,6 +19,7 @@ pub(crate) mod completions;
 pub(crate) mod conflicts;
 pub(crate) mod daemon;
 pub(crate) mod documents;
+mod folders;
 pub(crate) mod index;
 pub(crate) mod pasts;
 pub(crate) mod ports;
@@ -67,7 +69,7 @@ use crate::model::volumes::known::KnownVolumes;
 use crate::model::volumes::machine::Machine;
 use crate::model::{equality, placement};
 use crate::planner::plan::Service;
-use crate::planner::service::{Version, add_singleton_rules, planned_service};
+use crate::planner::service::{Version, add_folders, add_singleton_rules, planned_service};
 use crate::planner::sharing;
 
 /// That of the interfaces of containers.
@@ -344,6 +346,7 @@ impl Tables {
             let others = self.services.all().filter(|other| other.id != document.id);
             service.rival_ports = others.flat_map(|other| other.spec.host_ports()).collect();
         }
+        add_folders(&mut service, &spec, Version::of(document), self.folders(document));
         Service { reaching, cuts: document.cuts.clone(), past: self.past(document), ..service }
     }
 

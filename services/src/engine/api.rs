@@ -1,6 +1,6 @@
 //! What the runner needs of an engine. [`Docker`] is the real one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,11 +17,12 @@ use super::bare::BareContainer;
 use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
-use super::{CHANGE_TIMEOUT, Docker, escape, namespace, process, processes, roots};
+use super::{CHANGE_TIMEOUT, Docker, escape, folders, namespace, process, processes, roots};
 use crate::host::{Pending, listeners};
 use crate::model::json::{field, list, text};
 use crate::model::net::{PublishedPort, Subnet};
 use crate::model::resources::Offer;
+use crate::model::volumes::folders::{Interest, Seen};
 use crate::model::volumes::inventory::{Found, Inventory, Known, Questions};
 
 /// A disk with less room is full.
@@ -75,6 +76,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Whether the folder of a volume has files, or may have. The kernel tells, also while the engine does not answer.
     fn has_files(&self, folder: PathBuf) -> Pending<'_, bool>;
+
+    /// What is at paths of the host. The kernel tells, too.
+    fn folders(&self, paths: BTreeMap<String, Interest>) -> Pending<'_, BTreeMap<String, Seen>>;
 
     /// See [`roots::remove_stamp`].
     fn remove_stamp(&self, folder: PathBuf, mount: u64) -> Pending<'_, Result<()>>;
@@ -224,6 +228,10 @@ impl Engine for Docker {
 
     fn has_files(&self, folder: PathBuf) -> Pending<'_, bool> {
         Box::pin(async { spawn_blocking(move || roots::has_files(&folder)).await.unwrap_or(true) })
+    }
+
+    fn folders(&self, paths: BTreeMap<String, Interest>) -> Pending<'_, BTreeMap<String, Seen>> {
+        Box::pin(async { spawn_blocking(move || folders::look_at(&paths)).await.unwrap_or_default() })
     }
 
     fn remove_stamp(&self, folder: PathBuf, mount: u64) -> Pending<'_, Result<()>> {

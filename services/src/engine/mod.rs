@@ -9,6 +9,7 @@
 //! | [`guard`] | whether that network needs the agent's protection |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
 //! | [`mounts`], [`block_devices`], [`roots`] | the mounts and the disks of this machine; the folder and the disk behind a volume |
+//! | [`folders`] | what is at the paths of the host that tasks write |
 //! | [`bare`] | containers without mounts, which tell the links of an image |
 //! | [`pins`] | what keeps a volume from a prune |
 //! | [`versions`] | the versions of the API that the engine takes |
@@ -25,6 +26,7 @@ pub(crate) mod bare;
 pub(crate) mod block_devices;
 pub(crate) mod containers;
 mod exports;
+mod folders;
 pub(crate) mod guard;
 pub(crate) mod images;
 pub(crate) mod mounts;

@@ -98,8 +98,13 @@ impl Mounts {
         holder(disks.into_iter(), path).map(|(mount, _)| mount)
     }
 
+    /// The type of the file system that holds a path.
+    pub(super) fn file_system_at(&self, path: &Path) -> Option<&str> {
+        self.holder(path).map(|(mount, _)| mount.kind.as_str())
+    }
+
     pub(super) fn is_idle_autofs(&self, path: &Path) -> bool {
-        self.holder(path).is_some_and(|(mount, _)| mount.kind == "autofs")
+        self.file_system_at(path) == Some("autofs")
     }
 
     /// See [`Disk::mount`](crate::model::volumes::root::Disk::mount).

@@ -76,8 +76,8 @@ impl Roots {
         Self { mounts: Mounts::read(), ids: BTreeMap::new(), attached: None }
     }
 
-    /// `engine`: the engine's folder `volumes`. None: a file server has the folder, or its mount is unknown.
-    pub(super) fn read(&mut self, folder: &Path, engine: &Path) -> Option<Root> {
+    /// `engine`: the engine's folder `volumes`, for a volume. None: a file server has the folder, or its mount is unknown.
+    pub(super) fn read(&mut self, folder: &Path, engine: Option<&Path>) -> Option<Root> {
         // A file server may hang.
         if self.mounts.export(folder.to_str()?) != 0 {
             return None;
@@ -100,7 +100,9 @@ impl Roots {
             id: id.as_ref().map(|id| format!("{id}{bound}")),
             uuid: id.as_ref().and_then(|id| attached.file_systems.get(id)).map(|system| system.uuid.clone()),
             mount: self.mounts.id_at(&path)?,
-            has_engine: resolve(engine, LINKS_MAX).is_some_and(|engine| engine.starts_with(&mount.at)),
+            has_engine: engine
+                .and_then(|engine| resolve(engine, LINKS_MAX))
+                .is_some_and(|engine| engine.starts_with(&mount.at)),
         };
 
         let mut value = [[0; 8]; 2];

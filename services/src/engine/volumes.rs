@@ -69,7 +69,7 @@ impl Described {
         let is_bound = self.options.get("o").is_some_and(|options| is_bind(options));
         let device = self.options.get("device").filter(|_| is_bound).map(Path::new);
         let root = if self.options.is_empty() { &self.mountpoint } else { device? };
-        roots.read(root, self.folder().filter(|folder| folder.join(ENGINE_FILE).exists())?)
+        roots.read(root, Some(self.folder().filter(|folder| folder.join(ENGINE_FILE).exists())?))
     }
 
     /// A volume with options looks empty while nothing mounts it, so only plain volumes are opened.
@@ -87,7 +87,7 @@ impl Described {
 }
 
 /// The latest `ctime` below a folder, in milliseconds. Unlike `mtime`, no program that copies files can keep it.
-fn last_change(folder: &Path) -> Option<u64> {
+pub(super) fn last_change(folder: &Path) -> Option<u64> {
     let time = |meta: &fs::Metadata| meta.ctime().saturating_mul(1_000).saturating_add(meta.ctime_nsec() / 1_000_000);
     let root = fs::metadata(folder).ok()?;
     // The removal of a stamp changes only the `ctime` of the root.
@@ -124,7 +124,7 @@ fn survey(folder: &Path, described: &[Described], questions: &Questions) -> Resu
     let root = |(name, recorded): (&String, &Option<String>)| {
         let root = match described.iter().find(|volume| volume.name == *name) {
             Some(volume) => volume.root(&mut reader),
-            None => reader.read(Path::new(recorded.as_ref()?), folder),
+            None => reader.read(Path::new(recorded.as_ref()?), Some(folder)),
         };
         Some((name.clone(), root?))
     };

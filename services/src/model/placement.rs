@@ -139,6 +139,10 @@ impl Placement {
         }
     }
 
+    pub(crate) const fn has_constraints(&self) -> bool {
+        !self.constraints.is_empty()
+    }
+
     /// The valid constraints, each with its text.
     fn constraints(&self) -> impl Iterator<Item = (&str, Constraint<'_>)> {
         self.constraints.iter().filter_map(|text| Some((text.as_str(), Constraint::parse(text).ok()?)))

@@ -61,6 +61,15 @@ impl ServiceSpec {
         self.sources(|mount| mount.kind == MountKind::Bind && mount.may_keep_data())
     }
 
+    /// The same for a service whose first slot can [stay with its folders](crate::planner::homes::folders).
+    pub(crate) fn paths_of_first_slot(&self) -> impl Iterator<Item = &str> {
+        self.shared_files().filter(|_| self.mode != Mode::Global && !self.is_job())
+    }
+
+    pub(crate) fn has_named_volumes(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.kind != MountKind::Bind)
+    }
+
     /// Whether the user says that a volume is a cache.
     pub(crate) fn is_cache(&self, source: &str) -> bool {
         self.has_label(VOLUMES_LABEL, CACHE) || named_caches(&self.labels).any(|cache| cache == source)

@@ -2,6 +2,8 @@
 //!
 //! A remedy names the commands that keep data before the command that gives data up.
 
+mod folders;
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::record::NodeId;
@@ -274,6 +276,7 @@ impl Advice<'_> {
                     ),
                 )
             }
+            Wait::Folder { home, cause } => self.of_folder(home, *cause),
             Wait::Reader { writer, volume, label, why } => self.of_reader(writer, volume, label, *why),
         }
     }
@@ -400,7 +403,10 @@ pub(crate) fn of_seals(machines: &Machines, now_ms: u64) -> Vec<Problem> {
 /// The warning for the removal of a node; none: no service has data there.
 pub(crate) fn of_removal(machines: &Machines, node: NodeId) -> Option<String> {
     let used = homes(machines, node);
-    let named = used.get(..used.len().min(NAMED_MAX)).filter(|named| !named.is_empty())?;
+    let of_folders = folders::of_removal(machines, node);
+    let Some(named) = used.get(..used.len().min(NAMED_MAX)).filter(|named| !named.is_empty()) else {
+        return of_folders.map(|text| printable(&text, CHARS_MAX));
+    };
     let more = if named.len() < used.len() { " 'gossipctl service volume ls' lists further volumes." } else { "" };
     let text = format!(
         "{} has the data of volume {}: tasks that need it wait until the machine joins again.{more} If the data is in another copy: '{}'. To give the data up: '{}'",
@@ -409,5 +415,6 @@ pub(crate) fn of_removal(machines: &Machines, node: NodeId) -> Option<String> {
         use_command(&other_copy(machines, node, named), named),
         forget_command(machines, node, named)
     );
+    let text = [text].into_iter().chain(of_folders).collect::<Vec<_>>().join(". ");
     Some(printable(&text, CHARS_MAX))
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::api::Member;
 
+use super::homes::folders::Folders;
 use super::homes::{Slots, User, Volumes};
 use super::plan::{Job, Service};
 use crate::model::cuts::Cuts;
@@ -147,6 +148,7 @@ pub(crate) fn planned_service<'a>(
         runs_alone: false,
         drain_stops_first: false,
         fenced_within_ms: None,
+        folders: Folders::default(),
         reaching: None,
         is_stack_growing: false,
         runs: None,
@@ -168,6 +170,21 @@ pub(crate) fn add_singleton_rules(service: &mut Service, spec: &ServiceSpec, ver
         service.shares_data = true;
         service.is_exclusive = true;
     }
+}
+
+/// Adds what the machines say about the folders of a service. By the spec alone, each path of the host may be a network drive.
+pub(crate) fn add_folders(service: &mut Service, spec: &ServiceSpec, version: Version, folders: Folders) {
+    if spec.is_singleton() {
+        let shares_nothing = folders.are_local && !spec.has_remote_volume(version.rules);
+        if shares_nothing {
+            service.shares_data = false;
+        }
+        // No other node takes over a task that has a home.
+        if shares_nothing || folders.home.is_some() {
+            service.fenced_within_ms = None;
+        }
+    }
+    service.folders = folders;
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use super::engine::{Dockerd, Program};
 use crate::host::clock::now_unix_ms;
 use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
+use crate::model::volumes::folders::{Kind, Seen};
 use crate::model::volumes::inventory::{Inventory, Listed, Mark, Questions};
 use crate::model::volumes::root::{self, Root};
 
@@ -78,6 +79,30 @@ impl Disk {
         let volumes = self.volumes.iter().map(|(name, files)| (name.clone(), listed(name, files))).collect();
         let roots = questions.roots.keys().filter_map(|name| Some((name.clone(), self.root(name)?))).collect();
         Inventory { folder: self.mark, volumes, roots, ..Inventory::default() }
+    }
+}
+
+/// What is at a path of one machine. A path without such an entry is on a file server.
+#[derive(Debug, Clone)]
+pub(super) struct Folder {
+    pub(super) kind: Kind,
+    /// The names of the tasks that have written, or other words.
+    pub(super) rows: BTreeSet<String>,
+    /// Its disk is mounted at `/srv`.
+    pub(super) is_mounted: bool,
+}
+
+impl Folder {
+    pub(super) const fn is_local(&self) -> bool {
+        matches!(self.kind, Kind::Local | Kind::NoFolder)
+    }
+
+    pub(super) fn seen(folder: Option<&Self>, path: &str) -> Seen {
+        let Some(folder) = folder else { return Seen { kind: Kind::Network, ..Seen::default() } };
+        let point = if folder.is_mounted { "/srv" } else { "/" };
+        let disk = root::Disk { point: point.to_owned(), id: Some(point.to_owned()), ..root::Disk::default() };
+        let has_files = folder.kind == Kind::Local && folder.is_mounted && !folder.rows.is_empty();
+        Seen { kind: folder.kind, root: Root { path: path.to_owned(), disk, has_files, ..Root::default() } }
     }
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::data::{Disk, Files};
+use super::data::{Disk, Files, Folder};
 use super::operator::VOLUME;
 use super::{Shared, World};
 use crate::engine::Unanswered;
@@ -27,6 +27,7 @@ use crate::model::network::DOCKER_NETWORK;
 use crate::model::resources::Offer;
 use crate::model::service::{Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
+use crate::model::volumes::folders::{Interest, Seen};
 use crate::model::volumes::inventory::{Found, Inventory, Known, Questions};
 
 /// How long a container with a mount writes on after its stop signal, as a database that flushes.
@@ -127,6 +128,8 @@ pub(super) struct Dockerd {
     pub(super) ignored: Option<Call>,
     pub(super) programs: Vec<Program>,
     pub(super) disk: Disk,
+    /// The paths of its machine that are on no file server.
+    pub(super) folders: BTreeMap<String, Folder>,
     /// The rows on a disk that is not mounted. `forget` gives them up, too.
     pub(super) unmounted: BTreeSet<String>,
     /// How long a new container takes to become healthy.
@@ -421,6 +424,12 @@ impl Engine for Socket {
     fn has_files(&self, folder: PathBuf) -> Pending<'_, bool> {
         let root = self.with(|engine| engine.disk.root(folder.to_str().unwrap().trim_start_matches('/')));
         Box::pin(async move { root.is_none_or(|root| root.has_files) })
+    }
+
+    fn folders(&self, paths: BTreeMap<String, Interest>) -> Pending<'_, BTreeMap<String, Seen>> {
+        let look = |path: String| (path.clone(), self.with(|engine| Folder::seen(engine.folders.get(&path), &path)));
+        let seen = paths.into_keys().map(look).collect();
+        Box::pin(async { seen })
     }
 
     fn remove_stamp(&self, _: PathBuf, _: u64) -> Pending<'_, Result<()>> {

@@ -10,6 +10,7 @@
 //! | [`enduring`] | rule 10 |
 //! | [`outages`], [`verdicts`] | rule 11; stories about what `gossipctl status` says of services |
 //! | [`copies`] | chosen stories about volumes |
+//! | [`folders`] | stories about a singleton with a local folder |
 //! | [`moves`] | moves of volumes, in lives and in stories |
 //! | [`databases`] | lives of a database, in which each option meets each operation |
 //! | [`bad_days`] | chosen stories of that kind, with what the operator reads |
@@ -74,6 +75,7 @@ mod databases;
 mod enduring;
 mod engine;
 mod fences;
+mod folders;
 mod gossip;
 mod history;
 mod homes;
@@ -304,7 +306,9 @@ impl World {
         self.note(&format!("node{machine} starts {task}"));
         self.open_service().into_iter().for_each(|rule| self.report(rule));
         for mount in spec.mounts.iter().filter(|mount| mount.is_written) {
-            let is_volume = mount.kind == MountKind::Volume;
+            let folder = self.machines[machine].dockerd.folders.get_mut(&mount.source);
+            let is_volume = mount.kind == MountKind::Volume || folder.as_ref().is_some_and(|folder| folder.is_local());
+            folder.into_iter().for_each(|folder| _ = folder.rows.insert(task.to_owned()));
             let is_hidden = |other: usize| {
                 self.machines[other].side != self.machines[machine].side
                     || self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until)

@@ -140,17 +140,16 @@ impl Listing {
     /// What people have to know of a live task.
     fn remark(&self, task: &ListedTask, document: &Document) -> Option<String> {
         let (record, is_pinned) = (&task.record, is_pinned(&self.tables.resolved(document), Version::of(document)));
+        let has_folder = self.tables.stays_with_folder(document, record.slot, task.node);
+        let (is_pinned, data) = (is_pinned || has_folder, if is_pinned { "volume" } else { "folder" });
         if !self.is_up(task.node) {
             let is_bound = self.planned(document).has_homes()
                 && !record.data.volumes.iter().any(|name| self.planner.storage.machines.is_given_up(task.node, name));
-            return Some(
-                if is_bound {
-                    "the node is down; the task stays there, as its volume does"
-                } else {
-                    "the node is down"
-                }
-                .to_owned(),
-            );
+            return Some(if is_bound || has_folder {
+                format!("the node is down; the task stays there, as its {data} does")
+            } else {
+                "the node is down".to_owned()
+            });
         }
         if self.tables.is_mute(task.node) {
             return Some("state unknown: the disk of the node is full or read-only".to_owned());
@@ -182,11 +181,12 @@ impl Listing {
             return Some("not moved off the drained node, as it runs only once".to_owned());
         }
         if is_pinned && is_drained {
-            return Some("not moved off the drained node, as its volume is there".to_owned());
+            return Some(format!("not moved off the drained node, as its {data} is there"));
         }
         let is_excluded = || self.workers.contains(&task.node) && !self.planned(document).eligible.contains(&task.node);
+        let next = if has_folder { "; it moves when a node that meets them has files in that folder" } else { "" };
         (is_pinned && is_excluded())
-            .then(|| "stays although its node does not meet the constraints, as its volume is there".to_owned())
+            .then(|| format!("stays although its node does not meet the constraints, as its {data} is there{next}"))
     }
 
     /// Whether the container of a task whose service is gone may still run.

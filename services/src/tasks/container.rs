@@ -123,8 +123,8 @@ pub(crate) struct TaskContainer {
     pub(crate) record: TaskRecord,
     /// That of its container in the subnet of this node, until the container has ended.
     pub(crate) address: Option<IpAddr>,
-    /// The task keeps data on this node.
-    pub(crate) is_pinned: bool,
+    /// Why the task stays on a drained node.
+    pub(crate) stays: Option<&'static str>,
     /// The task keeps its slot until its container is known to have ended: it has data, or is a singleton.
     pub(crate) holds_slot: bool,
     /// Its slot starts no other container, on any node.
@@ -158,7 +158,7 @@ impl TaskContainer {
         let is_withdrawn = is_enabled && self.access.tables.snapshot().is_shutting_down();
         let (address, is_enabled) = if is_withdrawn { (None, false) } else { (address, is_enabled) };
         let ServiceRef { id, name } = self.service.clone();
-        let stays = self.is_pinned.then(|| (STAYS_LABEL.to_owned(), "its volume is on this node".to_owned()));
+        let stays = self.stays.map(|reason| (STAYS_LABEL.to_owned(), reason.to_owned()));
         let boot = boot_id().filter(|_| is_enabled).map(|boot| (BOOT_LABEL.to_owned(), boot.to_owned()));
         let record = TaskRecord { leaving: self.address.filter(|_| address.is_none()), ..self.record.clone() };
         let labels = self.traffic_labels.clone().into_iter().chain([record.label()]).chain(stays).chain(boot);

@@ -18,6 +18,7 @@ pub(crate) mod access;
 mod config_places;
 pub(crate) mod container;
 mod exit;
+mod expected_folders;
 mod expected_volumes;
 pub(crate) mod fence;
 mod files;

@@ -30,7 +30,9 @@ impl Folder {
     }
 
     fn create_service(&self, machine: &Machine<'_>, options: &str) {
-        let mount = format!("--mount type=bind,source={},target=/data", self.path.display());
+        // The hosts of the lab share a folder of a local disk.
+        let mount =
+            format!("--mount type=bind,source={},target=/data --label gossipd.volumes=shared", self.path.display());
         let who = "--env 'WHO={{.Node.Hostname}}.{{.Task.ID}}' --restart-delay 100ms";
         machine
             .swarm
@@ -129,5 +131,41 @@ fn next_task_writes_when_the_last_one_has_ended_although_its_service_or_node_is_
 
         rest.swarm.docker("service scale --detach db=2");
         wait_for_replicas(&rest.swarm, "db", "2/2");
+    });
+}
+
+#[test]
+fn single_replica_waits_for_the_disk_of_its_local_folder_and_follows_a_copy() {
+    on_three_machines(present_programs(), |machines| {
+        let folder = Folder::new(machines);
+        let path = folder.path.display().to_string();
+        // Each host gets a folder of its own at that path.
+        let mount = |machine: &Machine<'_>| {
+            let own = format!("{path}.{}", machine.name());
+            machine.host.namespace.sh(&format!("mkdir -p {own}; mount --bind {own} {path}")).unwrap();
+        };
+        machines.iter().for_each(mount);
+        let program = "sh -c 'echo row >>/data/rows; exec /bin/busybox sleep 1000'";
+        let options =
+            format!("--stop-grace-period 1s --restart-delay 100ms --mount type=bind,source={path},target=/data");
+        machines[0].swarm.docker(&format!("service create --detach --name db {options} small {program}"));
+        wait_for_replicas(&machines[0].swarm, "db", "1/1");
+        let number = machines.iter().position(|machine| !machine.containers("db").is_empty()).unwrap();
+        let (home, other) = (&machines[number], &machines[(number + 1) % 3]);
+        let rows =
+            |machine: &Machine<'_>| fs::read_to_string(format!("{path}.{}/rows", machine.name())).unwrap_or_default();
+        other.wait_for_text("gossipctl service volume ls", &path);
+
+        home.host.namespace.sh(&format!("umount --lazy {path}")).unwrap();
+        home.engine.run(&format!("kill {}", home.containers("db")[0]));
+        other.wait_for_text(TASKS, &format!("the disk of its folder {path} is not mounted"));
+        assert!(!folder.path.join("rows").exists());
+        mount(home);
+        wait_for("the restart", || (rows(home) == "row\nrow\n").then_some(()).ok_or(rows(home)));
+
+        other.swarm.docker(&format!("service update --detach --constraint-add node.hostname=={} db", other.name()));
+        other.wait_for_text(TASKS, "it moves when a node that meets them has files");
+        fs::write(format!("{path}.{}/rows", other.name()), rows(home)).unwrap();
+        wait_for("the move", || (rows(other) == "row\nrow\nrow\n").then_some(()).ok_or(rows(other)));
     });
 }

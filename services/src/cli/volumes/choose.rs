@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::NodeId;
 
-use super::{SLOTS_MAX, becomes, choice, find, is_of, what_follows, write};
+use super::{SLOTS_MAX, becomes, check_no_folder, choice, find, is_of, what_follows, write};
 use crate::args::UseArgs;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::{ListedTask, SharedTables, Tables};
@@ -228,6 +228,7 @@ impl<'a> Chosen<'a> {
 /// Nothing is changed if an agent has earlier rules, the node lacks a volume, the slot is not clear, a task writes another copy, or this
 /// node is no manager. With `--stop`, the choice holds also if the task has not ended in time; and another command may replace it meanwhile.
 pub(crate) async fn run(daemon: &dyn Daemon, shared: &SharedTables, args: &UseArgs) -> Result<Vec<String>> {
+    check_no_folder(&args.volumes)?;
     becomes(shared, ANNOUNCEMENT_WAIT, |tables| Chosen::find(tables, args).is_ok()).await;
     let tables = shared.snapshot();
     let chosen = Chosen::find(&tables, args)?;

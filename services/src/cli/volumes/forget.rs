@@ -1,18 +1,23 @@
-//! `gossipctl service volume forget`: an operator gives up volumes of a machine.
+//! `gossipctl service volume forget`: an operator gives up volumes or local folders of a machine.
 
 use anyhow::{Result, ensure};
 
 use super::{find, what_follows, write};
-use crate::cluster::Tables;
 use crate::cluster::daemon::Daemon;
+use crate::cluster::{ListedTask, Tables};
+use crate::model::volumes::folders::{HostFolder, SLOT};
 use crate::model::volumes::known::{Presence, register_name};
 
 /// The register that gives up a volume.
 fn register(tables: &Tables, reference: &str, volume: &str) -> Result<(String, String)> {
     let machines = &tables.volumes.machines;
     let node = find(machines, reference, volume)?;
-    let mut live = tables.tasks_on(node).filter(|task| task.record.state.is_live());
-    if let Some(task) = live.find(|task| task.record.data.volumes.iter().any(|name| name == volume)) {
+    let folder = machines.folder(node, volume);
+    let writes = |task: &&ListedTask| match folder {
+        Some(folder) => task.record.slot == SLOT && folder.used_by(&task.service_name).is_some() && !folder.is_missing,
+        None => task.record.data.volumes.iter().any(|name| name == volume),
+    };
+    if let Some(task) = tables.tasks_on(node).filter(|task| task.record.state.is_live()).find(writes) {
         let service = &task.service_name;
         ensure!(
             Presence::of(&tables.members, node) != Presence::Up,
@@ -20,7 +25,8 @@ fn register(tables: &Tables, reference: &str, volume: &str) -> Result<(String, S
             task.name
         );
     }
-    Ok((register_name(node, volume), machines.last_stamp(node, volume).to_string()))
+    let until = folder.map_or_else(|| machines.last_stamp(node, volume), HostFolder::stamp);
+    Ok((register_name(node, volume), until.to_string()))
 }
 
 /// Gives up volumes of a node. Returns what the command prints.
@@ -30,7 +36,9 @@ fn register(tables: &Tables, reference: &str, volume: &str) -> Result<(String, S
 pub(crate) async fn run(daemon: &dyn Daemon, tables: &Tables, node: &str, volumes: &[String]) -> Result<Vec<String>> {
     let registers: Vec<_> = volumes.iter().map(|volume| register(tables, node, volume)).collect::<Result<_>>()?;
     write(daemon, &registers).await?;
-    let done =
-        volumes.iter().map(|volume| format!("Tasks no longer wait for volume {volume} on {node}. It is not deleted."));
+    let done = volumes.iter().map(|name| {
+        let kind = if name.starts_with('/') { "the folder" } else { "volume" };
+        format!("Tasks no longer wait for {kind} {name} on {node}. It is not deleted.")
+    });
     Ok(done.chain(what_follows(tables, &registers)).collect())
 }

@@ -17,8 +17,9 @@ use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::problem::{Problem, printable};
+use crate::model::volumes::folders::{HostFolder, SLOT};
 use crate::model::volumes::known::{Choice, Machines, Presence};
-use crate::model::volumes::machine::{Use, Volume};
+use crate::model::volumes::machine::{Machine, Use, Volume};
 use crate::model::volumes::move_seal::Slot;
 use crate::model::volumes::state::{CopyState, OnDisk};
 use crate::planner::advice::{Advice, last_change};
@@ -50,7 +51,19 @@ fn counts_as(machines: &Machines, node: NodeId, name: &str, volume: &Volume) -> 
     }
 }
 
-/// The table of all volumes.
+fn folder_counts_as(machines: &Machines, node: NodeId, path: &str, folder: &HostFolder) -> &'static str {
+    if machines.is_folder_given_up(node, path) {
+        "given up"
+    } else if folder.is_missing {
+        "missing"
+    } else if machines.is_last_folder(node, path) {
+        "home"
+    } else {
+        "other copy"
+    }
+}
+
+/// The table of all volumes, and of the local folders of singletons.
 pub(crate) fn table(tables: &Tables) -> Vec<Vec<String>> {
     let machines = &tables.volumes.machines;
     let mut rows = BTreeSet::new();
@@ -72,18 +85,26 @@ pub(crate) fn table(tables: &Tables) -> Vec<Vec<String>> {
             let row = [name.as_str(), &machines.name(node), presence, state, &slots.join(", "), &changed];
             rows.insert(row.map(|cell| printable(cell, CELL_CHARS_MAX)).to_vec());
         }
+        for (path, folder) in machine.folders.iter().filter(|(_, folder)| folder.is_kept()) {
+            let slots = Vec::from_iter(folder.uses.iter().map(|used| format!("{}.{SLOT}", used.service)));
+            let state = folder_counts_as(machines, node, path, folder);
+            let row = [path.as_str(), &machines.name(node), presence, state, &slots.join(", "), ""];
+            rows.insert(row.map(|cell| printable(cell, CELL_CHARS_MAX)).to_vec());
+        }
     }
     let head = ["VOLUME", "NODE", "STATUS", "COUNTS AS", "LAST USED BY", "CHANGED"].map(str::to_owned).to_vec();
     std::iter::once(head).chain(rows).collect()
 }
 
-/// The node that has a volume. `reference`: a host name, or the beginning of an id.
+/// The node that has a volume, or a local folder. `reference`: a host name, or the beginning of an id.
 fn find(machines: &Machines, reference: &str, volume: &str) -> Result<NodeId> {
     let named = machines.iter().filter(|(node, machine)| {
         machine.hostname == reference || !reference.is_empty() && node.to_string().starts_with(reference)
     });
-    let found: Vec<_> =
-        named.filter(|(_, machine)| machine.volumes.contains_key(volume)).map(|(node, _)| node).collect();
+    let has_it = |machine: &Machine| {
+        machine.volumes.contains_key(volume) || machine.folders.get(volume).is_some_and(HostFolder::is_kept)
+    };
+    let found: Vec<_> = named.filter(|(_, machine)| has_it(machine)).map(|(node, _)| node).collect();
     match found[..] {
         [node] => Ok(node),
         [] => bail!("no node {reference:?} has a volume {volume:?}: 'gossipctl service volume ls' lists them"),
@@ -91,6 +112,14 @@ fn find(machines: &Machines, reference: &str, volume: &str) -> Result<NodeId> {
             bail!("several nodes {reference:?} have a volume {volume:?}: use an id from 'gossipctl service volume ls'")
         }
     }
+}
+
+/// Refuses a command that only named volumes take.
+fn check_no_folder(names: &[String]) -> Result<()> {
+    let Some(path) = names.iter().find(|name| name.starts_with('/')) else { return Ok(()) };
+    bail!(
+        "{path} is a folder of the host, and no named volume; copy the folder yourself, and name the new node in a constraint of the service"
+    )
 }
 
 /// Writes registers, each when all nodes have the register before it.

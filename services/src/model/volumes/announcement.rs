@@ -183,7 +183,8 @@ mod tests {
         let with_stamp = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older"},"given_up":5,"left":6,"root_stamp":{"id":1,"count":5,"mount":2},"doubt":"empty"}}}}"#;
         let with_disks = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older","is_unmounted":true,"left_ms":4},"disks":{"folder":{"path":"/mnt/data","disk":{"point":"/mnt","source":"/dev/sdb","id":"b","mount":2,"has_engine":true},"had_files":true},"others":[{"id":"a","left_ms":4},{"id":"c"}],"replaced":{"point":"/","source":"/dev/sda","id":"a","mount":1}}}}}}"#;
         let with_unlisted = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"unlisted":["data"]}"#;
-        for text in [text, with_facts, with_hearsay, with_stamp, with_disks, with_unlisted] {
+        let with_folders = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{},"folders":{"/mnt/filer":{"kind":"network"},"/srv/copy":{"kind":"local","has_files":true},"/srv/db":{"kind":"local","uses":[{"service":"db","stamp":5}],"is_missing":true,"disks":{"folder":{"path":"/srv/db","disk":{"point":"/srv","source":"/dev/sdb","mount":2}}}}}}}"#;
+        for text in [text, with_facts, with_hearsay, with_stamp, with_disks, with_unlisted, with_folders] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
             assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }

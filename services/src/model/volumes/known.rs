@@ -17,6 +17,7 @@ use gossipd_core::reserved::VOLUMES;
 use serde::{Deserialize, Serialize};
 
 use super::announcement::{Announcement, page_number};
+use super::folders::HostFolder;
 use super::machine::{Machine, Use, Volume};
 use crate::model::crypto::sha256;
 use crate::model::registers::{each_register, is_snapshot};
@@ -93,8 +94,12 @@ impl Machines {
 
     /// The host name of a machine. Its id, if commands could not tell its volumes from those of a namesake.
     pub(crate) fn name(&self, node: NodeId) -> String {
-        let is_unclear =
-            self.namesakes(node).flat_map(|other| other.volumes.keys()).any(|name| self.volume(node, name).is_some());
+        let has_both = |other: &Machine| {
+            let mut kept = other.folders.iter().filter(|(_, folder)| folder.is_kept());
+            other.volumes.keys().any(|name| self.volume(node, name).is_some())
+                || kept.any(|(path, _)| self.folder(node, path).is_some_and(HostFolder::is_kept))
+        };
+        let is_unclear = self.namesakes(node).any(has_both);
         let named = self.get(node).filter(|machine| !machine.hostname.is_empty() && !is_unclear);
         named.map_or_else(|| node.to_string(), |machine| machine.hostname.clone())
     }
@@ -127,8 +132,12 @@ impl Machines {
     pub(crate) fn is_given_up(&self, node: NodeId, name: &str) -> bool {
         let (stamp, recorded) = (self.stamp(node, name), self.volume(node, name).map_or(0, |volume| volume.given_up));
         // Each pass asks this many times, and the name of a register takes a hash.
-        recorded >= stamp.max(1)
-            || self.latest_given_up >= Some(stamp) && self.given_up_until(node, name) >= Some(stamp)
+        recorded >= stamp.max(1) || self.is_given_up_since(node, name, stamp)
+    }
+
+    /// Whether a register gives up what a node has had under a name or path since this stamp.
+    pub(super) fn is_given_up_since(&self, node: NodeId, name: &str, stamp: u64) -> bool {
+        self.latest_given_up >= Some(stamp) && self.given_up_until(node, name) >= Some(stamp)
     }
 
     fn given_up_until(&self, node: NodeId, name: &str) -> Option<u64> {
@@ -196,7 +205,10 @@ impl Machines {
         self.forgetful.clear();
         for (node, Announcement { machine, absent, .. }) in announcements {
             let known = self.get(*node).filter(|known| known.version != machine.version);
-            if known.is_some_and(|known| known.homes_unknown_to(machine).next().is_some()) {
+            let has_more = |known: &Machine| {
+                known.homes_unknown_to(machine).next().is_some() || known.folders_unknown_to(machine).next().is_some()
+            };
+            if known.is_some_and(has_more) {
                 self.forgetful.insert(*node);
             } else {
                 if speaks(node) && known.is_some() {
@@ -211,7 +223,8 @@ impl Machines {
             Presence::Up => false,
             Presence::Down => former.contains(node),
             Presence::Gone => {
-                let has_home = machine.volumes.keys().any(|name| self.home(*node, name).is_some());
+                let has_home = machine.volumes.keys().any(|name| self.home(*node, name).is_some())
+                    || machine.folders.keys().any(|path| self.is_last_folder(*node, path));
                 former.contains(node) || !has_home && !self.had_last_copy(*node, machine)
             }
         };

@@ -10,6 +10,7 @@ use gossipd::record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::disks::{Absence, Disks};
+use super::folders::HostFolder;
 use super::inventory::Mark;
 use super::line::Line;
 use super::move_seal::MoveSeal;
@@ -215,12 +216,17 @@ pub(crate) struct Machine {
     /// See [`Inventory::devices`](super::inventory::Inventory::devices).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) devices: BTreeMap<String, u64>,
+    /// By their paths.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) folders: BTreeMap<String, HostFolder>,
 }
 
 impl Machine {
     /// Whether other nodes have to remember this machine while it is away.
     pub(crate) fn has_records(&self) -> bool {
-        !self.volumes.is_empty() || !self.removed.is_empty()
+        !self.volumes.is_empty()
+            || !self.removed.is_empty()
+            || self.folders.values().any(|folder| !folder.uses.is_empty())
     }
 
     /// Drops what no agent keeps of its machine, the oldest first. The planner's work grows with it.
@@ -229,6 +235,7 @@ impl Machine {
         present.chain(self.removed.values_mut()).for_each(|uses| _ = uses.drain(..uses.len().saturating_sub(USES_MAX)));
         self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
         self.volumes.values_mut().for_each(|volume| volume.disks.limit());
+        self.folders.values_mut().for_each(HostFolder::limit);
         self.volumes
             .values_mut()
             .flat_map(|volume| &mut volume.seal)
@@ -311,12 +318,27 @@ impl Machine {
     /// The homes in this description that another description of the machine neither has, nor can have seen removed. The other description
     /// is from a backup then, or from a new disk under the same node id.
     pub(crate) fn homes_unknown_to<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a String, &'a Volume)> {
-        let is_other_disk = other.version < self.version || ![0, self.folder].contains(&other.folder);
         let is_known = |name: &String| {
             other.volumes.get(name).is_some_and(|volume| !volume.uses.is_empty()) || other.removed.contains_key(name)
         };
-        let volumes = (self.folder != 0 && is_other_disk).then_some(&self.volumes).into_iter().flatten();
+        let volumes = self.is_forgotten_by(other).then_some(&self.volumes).into_iter().flatten();
         volumes.filter(move |(name, volume)| volume.uses.iter().any(|used| !used.is_pending) && !is_known(name))
+    }
+
+    /// The same for folders of the host.
+    pub(crate) fn folders_unknown_to<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a String, &'a HostFolder)> {
+        let is_known = |path: &String| other.folders.get(path).is_some_and(|folder| !folder.uses.is_empty());
+        let folders = self.is_forgotten_by(other).then_some(&self.folders).into_iter().flatten();
+        folders.filter(move |(path, folder)| {
+            folder.is_kept() && folder.uses.iter().any(|used| !used.is_pending) && !is_known(path)
+        })
+    }
+
+    const fn is_forgotten_by(&self, other: &Self) -> bool {
+        self.folder != 0 && (other.version < self.version || other.folder != 0 && other.folder != self.folder)
     }
 
     /// Takes the homes that other nodes remember of this machine, as missing volumes. Returns whether there were any.
@@ -328,7 +350,10 @@ impl Machine {
             (name.clone(), Volume { missing, is_empty: false, ..volume.clone() })
         };
         let mut homes: BTreeMap<_, _> = remembered.homes_unknown_to(self).map(missing).collect();
-        let has_any = !homes.is_empty();
+        let folders = remembered.folders_unknown_to(self).map(|(path, folder)| (path.clone(), folder.clone()));
+        let mut folders: BTreeMap<_, _> = folders.collect();
+        let has_any = !homes.is_empty() || !folders.is_empty();
+        self.folders.append(&mut folders);
         self.volumes.append(&mut homes);
         has_any
     }
@@ -359,12 +384,14 @@ impl Machine {
         self.former.clear();
         let uses = self.volumes.values_mut().map(|volume| &mut volume.uses).chain(self.removed.values_mut());
         uses.flatten().for_each(|used| used.line = Line::Foreign);
+        self.folders.values_mut().flat_map(|folder| &mut folder.uses).for_each(|used| used.stamp = 1);
     }
 
     /// The disk of this machine is a copy of that of another member. The volumes of the other member are the homes.
     pub(crate) fn disown(&mut self) {
         self.former.clear();
         self.removed.clear();
+        self.folders.values_mut().for_each(|folder| folder.uses.clear());
         self.volumes.values_mut().for_each(|volume| (volume.uses, volume.seal) = (Vec::new(), None));
     }
 }

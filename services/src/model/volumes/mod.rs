@@ -7,6 +7,7 @@
 //! | [`root_stamp`] | the same by the rule of gossipd 0.6.0, for the upgrade and the way back |
 //! | [`machine`] | the volumes of one machine, and which slots have used them |
 //! | [`listing`] | what a list of the engine means for these volumes |
+//! | [`folders`], [`last_folders`] | the folders of the host that singletons write; where each has done so last |
 //! | [`announcement`] | what an agent tells the others, as endpoints |
 //! | [`known`] | all machines, from announcements and from memory; what operators have given up or chosen |
 //! | [`state`] | what a copy counts as |
@@ -18,8 +19,10 @@
 
 pub(crate) mod announcement;
 pub(crate) mod disks;
+pub(crate) mod folders;
 pub(crate) mod inventory;
 pub(crate) mod known;
+pub(crate) mod last_folders;
 pub(crate) mod line;
 pub(crate) mod lines;
 mod listing;

@@ -15,6 +15,7 @@
 //! | [`readers`] | the same for each volume that it reads |
 //! | [`partners`] | services that share volumes begin on one node |
 //! | [`choice`] | the node that meets all needs of a slot |
+//! | [`folders`] | the local folders of the host, which narrow that choice for a singleton |
 //! | [`remarks`] | other copies, and tasks that run on the wrong copy |
 //! | [`unwritten`] | the readers of volumes that no service writes |
 //!
@@ -23,6 +24,7 @@
 
 mod choice;
 mod copies;
+pub(crate) mod folders;
 mod partners;
 mod readers;
 pub(crate) mod remarks;
@@ -35,6 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::{Availability, NodeId};
 
+use self::folders::FolderHome;
 use super::plan::{Service, Task, View};
 use crate::model::fields::{CACHE, named_caches};
 use crate::model::task::{ServiceRef, State, TaskName};
@@ -193,6 +196,8 @@ pub(crate) enum Wait {
     Occupied(Vec<Place>),
     /// The task reads a volume that this service writes. `label`: see [`Volumes::label_without`].
     Reader { writer: String, volume: String, label: String, why: Unread },
+    /// The machine with the local folders of the slot takes no task. No cause: the volumes of the slot are on another machine.
+    Folder { home: FolderHome, cause: Option<Cause> },
     /// The slot has no home, and this [unlisted](Storage::unlisted) volume may have its data.
     Unlisted(Place),
 }
@@ -224,7 +229,7 @@ pub(crate) enum Home {
     Own(NodeId),
     /// Where a copy is that becomes its own.
     Found(NodeId),
-    /// On one of these nodes, which have what it reads.
+    /// On one of these nodes, which have what it reads, or copies of its folders.
     Reading(BTreeSet<NodeId>),
     Waits(Wait),
 }
@@ -310,16 +315,21 @@ impl<'a> Search<'a> {
     fn obstacle(&self, node: NodeId, names: &[String]) -> Option<Cause> {
         let is_missing =
             |name: &String| self.machines().home(node, name).is_some_and(|volume| volume.on_disk().is_missing());
-        Some(match self.view.nodes.get(&node) {
-            None => Cause::Gone,
-            Some(node) if node.down_since_ms.is_some() => Cause::Down,
-            Some(node) if node.is_worker && names.iter().any(is_missing) => Cause::Missing,
-            Some(_) if (self.takes_task)(node) => return None,
-            Some(node) if node.availability == Availability::Drain => Cause::Drained,
-            Some(node) if node.availability == Availability::Pause => Cause::Paused,
-            Some(node) if !node.is_worker => Cause::Silent,
-            Some(_) if !self.service.reaches_volumes(node) => Cause::Unreached,
-            Some(_) => Cause::Excluded,
-        })
+        obstacle(self.view, self.service, node, names.iter().any(is_missing))
     }
+}
+
+/// Why a node with data takes no task of a service. `is_missing`: the node does not find that data.
+fn obstacle(view: View<'_>, service: &Service, id: NodeId, is_missing: bool) -> Option<Cause> {
+    Some(match view.nodes.get(&id) {
+        None => Cause::Gone,
+        Some(node) if node.down_since_ms.is_some() => Cause::Down,
+        Some(node) if node.is_worker && is_missing => Cause::Missing,
+        Some(_) if view.may_start(service, id) => return None,
+        Some(node) if node.availability == Availability::Drain => Cause::Drained,
+        Some(node) if node.availability == Availability::Pause => Cause::Paused,
+        Some(node) if !node.is_worker => Cause::Silent,
+        Some(_) if !service.reaches_volumes(id) => Cause::Unreached,
+        Some(_) => Cause::Excluded,
+    })
 }

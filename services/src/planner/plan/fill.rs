@@ -233,7 +233,8 @@ impl Planner<'_> {
             };
             tasks.next().is_some_and(is_settled) && tasks.next().is_none()
         });
-        if service.is_pinned || service.is_exclusive || !service.may_move || !view.may_fill(service) || !is_stable {
+        let is_pinned = service.is_pinned || service.folders.home.is_some();
+        if is_pinned || service.is_exclusive || !service.may_move || !view.may_fill(service) || !is_stable {
             return;
         }
         let groups = self.groups();

@@ -13,7 +13,9 @@ use crate::model::record::TaskRecord;
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, OnFailure, Restart};
 use crate::model::task::State;
+use crate::model::volumes::folders::SLOT;
 use crate::planner::homes::Volumes;
+use crate::planner::homes::folders::{FolderHome, Folders};
 
 /// What is different for a service whose tasks end when their work is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +71,8 @@ pub(crate) struct Service {
     pub(crate) is_pinned: bool,
     /// The volumes that decide where its tasks start.
     pub(crate) volumes: Option<Volumes>,
+    /// The folders of the host that decide where its first slot starts.
+    pub(crate) folders: Folders,
     /// The nodes that reach its [shared volumes](crate::planner::sharing); none: it has no such volume.
     pub(crate) reaching: Option<BTreeSet<NodeId>>,
     /// Its stack has got a service a moment ago, so further services with its volumes may follow.
@@ -119,6 +123,7 @@ impl Service {
             runs_once: false,
             is_pinned: false,
             volumes: None,
+            folders: Folders::default(),
             reaching: None,
             is_stack_growing: false,
             shares_data: false,
@@ -136,6 +141,11 @@ impl Service {
     /// Whether its tasks wait for the machines with their volumes.
     pub(crate) fn has_homes(&self) -> bool {
         self.volumes.as_ref().is_some_and(|volumes| !volumes.written.is_empty())
+    }
+
+    /// The machine with the local folders of a slot.
+    pub(crate) fn folder_home(&self, slot: u32) -> Option<&FolderHome> {
+        self.folders.home.as_ref().filter(|_| slot == SLOT)
     }
 
     /// Whether a task has failed the attempt to bring in its version: it has ended against the wish of its service, before it served or
@@ -161,7 +171,7 @@ impl Service {
     }
 
     pub(super) const fn has_data(&self) -> bool {
-        self.volumes.is_some() || self.shares_data
+        self.volumes.is_some() || self.shares_data || self.folders.home.is_some()
     }
 }
 

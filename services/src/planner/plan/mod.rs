@@ -49,6 +49,8 @@
 //! 19. **An explicit `stop-first`** ([`Service::drain_stops_first`]) changes rule 3 only: the task stops when its successor is ready to start.
 //! 20. **The only writer of shared data** is exclusive, whatever its order is. Its node stops it after a loss of contact, and the other nodes
 //!     wait for that ([`Data::fenced_within_ms`](crate::model::data::Data::fenced_within_ms)).
+//! 21. **Local folders** ([`Service::folders`]): once a singleton has written to a folder on the disk of its machine, slot 1 starts there, or
+//!     waits. Its running task stays on a drained node. It follows the constraints to a node whose folder has files.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -279,6 +281,13 @@ impl<'a> Planner<'a> {
     /// Whether a task, and the next one of its slot, may stay on their node.
     fn stays(&self, task: &Task) -> bool {
         let Self { view, service, .. } = self;
+        if let Some(folder) = service.folder_home(task.slot).filter(|_| !service.has_homes()) {
+            let is_at_home = match self.home(task.slot) {
+                Home::Waits(_) => task.node == folder.node,
+                home => home.allows(task.node),
+            };
+            return is_at_home || self.runs_to_its_end(task);
+        }
         let must_move = || match self.home(task.slot) {
             Home::Waits(_) => false,
             home @ Home::Anywhere(_) => !view.is_welcome(service, task.node) || !home.allows(task.node),

@@ -9,6 +9,7 @@ use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::singleton::SINGLETON_AGENT;
 use crate::model::task::State;
+use crate::model::volumes::folders::SLOT;
 use crate::model::volumes::lines::Fate;
 use crate::planner::homes::remarks::SlotRemark;
 use crate::planner::homes::{Home, Nodes, Place, Search, Wait};
@@ -39,7 +40,7 @@ pub(crate) fn obstacles(view: View<'_>, service: &Service) -> BTreeMap<u32, Obst
 
 /// Where the next tasks of these slots start.
 pub(crate) fn homes(view: View<'_>, service: &Service, slots: &[u32]) -> BTreeMap<u32, Home> {
-    Planner::new(view, service).search(None, |search| search.homes(slots))
+    Planner::new(view, service).homes_of(None, slots)
 }
 
 /// See [`Search::remarks`].
@@ -97,7 +98,16 @@ impl Planner<'_> {
 
     /// The homes of all slots.
     pub(super) fn find_homes(&self, claim: Option<&Task>) -> BTreeMap<u32, Home> {
-        self.search(claim, |search| search.homes(&self.slots()))
+        self.homes_of(claim, &self.slots())
+    }
+
+    fn homes_of(&self, claim: Option<&Task>, slots: &[u32]) -> BTreeMap<u32, Home> {
+        let mut homes = self.search(claim, |search| search.homes(slots));
+        if slots.contains(&SLOT) {
+            let home = self.service.folders.narrow(self.view, self.service, homes.remove(&SLOT));
+            homes.extend(home.map(|home| (SLOT, home)));
+        }
+        homes
     }
 
     /// Where the next task of a slot starts.

@@ -119,7 +119,8 @@ impl View<'_> {
     }
 
     pub(super) fn has_majority_for(&self, service: &Service) -> bool {
-        !service.is_exclusive || service.has_homes() || self.may_fill_shared()
+        let stays_with_folder = service.folders.home.is_some() && !service.shares_data;
+        !service.is_exclusive || service.has_homes() || stays_with_folder || self.may_fill_shared()
     }
 
     /// Whether a node may keep tasks of a service.
@@ -147,7 +148,7 @@ impl View<'_> {
     }
 
     /// Whether a node may get new tasks of a service.
-    pub(super) fn may_start(&self, service: &Service, node: NodeId) -> bool {
+    pub(crate) fn may_start(&self, service: &Service, node: NodeId) -> bool {
         self.refusal(service, node).is_none()
     }
 

@@ -33,10 +33,12 @@ impl Listing {
         if let Some(node) = node {
             return [node].into();
         }
-        if let Some(Obstacle::Home(Wait::Home { node, .. } | Wait::Reader { why: Unread::At(node, _), .. })) =
-            self.data_obstacle(document, slot)
-        {
-            return [node].into();
+        match self.data_obstacle(document, slot) {
+            Some(Obstacle::Home(Wait::Home { node, .. } | Wait::Reader { why: Unread::At(node, _), .. })) => {
+                return [node].into();
+            }
+            Some(Obstacle::Home(Wait::Folder { home, .. })) => return [home.node].into(),
+            _ => {}
         }
 
         let service = self.placed(document);

@@ -270,7 +270,7 @@ impl Decisions {
             if history != History::default() {
                 self.histories.insert(id.clone(), history);
             }
-            if service.volumes.is_some() {
+            if service.volumes.is_some() || service.folders.home.is_some() {
                 self.problems.set_old();
             }
 

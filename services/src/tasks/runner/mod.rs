@@ -11,6 +11,7 @@
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
 //! | [`listing`] | which containers the engine's list may have wrongly |
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
+//! | [`own_folders`] | when the agent looks at the folders of the host that singletons write |
 //! | [`holds`] | none: it prepares and stops the tasks whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`late_list`] | whether that list is late, and which volumes it may lack |
@@ -84,6 +85,7 @@ mod known_tasks;
 mod late_list;
 mod listing;
 mod memory;
+mod own_folders;
 mod own_tasks;
 mod own_volumes;
 mod registers;
@@ -475,6 +477,8 @@ impl Runner {
             Done::Unlisted { volumes } => self.volumes.found_unlisted(volumes),
             Done::Opened { id } => self.own.set_open(&id),
             Done::AtHome { volume, root } => self.volumes.start_on(&volume, &root),
+            Done::SawFolders { asked, seen } => self.volumes.saw_folders(&asked, &seen),
+            Done::AtFolders { seen } => self.volumes.start_on_folders(&seen),
             Done::Filled { volumes } => self.volumes.filled(&volumes),
             Done::NotRolledBack { service } => self.decisions.rollbacks.repeat(&service),
             Done::Accepted { id } => self.volumes.confirm(&self.own, &id),

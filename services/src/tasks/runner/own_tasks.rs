@@ -27,6 +27,7 @@ use crate::model::resources::Resources;
 use crate::model::service::{Mode, ServiceSpec};
 use crate::model::task::{ServiceRef, State, TaskName};
 use crate::model::template::Names;
+use crate::model::volumes::folders::SLOT;
 use crate::model::volumes::move_seal::Slot;
 use crate::planner::advice;
 use crate::planner::plan::{Delay, History};
@@ -63,6 +64,8 @@ pub(super) struct OwnTask {
     pub(super) cancelled: Arc<Notify>,
     /// gossipd has not got its last state.
     is_unpublished: bool,
+    /// What this process has published last as the reason why it [stays](TaskContainer::stays).
+    stays: Option<&'static str>,
     /// Until then it takes no traffic, although it has an address. See [`OwnTasks::withdraw_serving`].
     withdrawn_until: Option<Instant>,
     /// Since when the planner delays its start or its update.
@@ -97,6 +100,7 @@ impl OwnTask {
             ports: Vec::new(),
             cancelled,
             is_unpublished: false,
+            stays: None,
             withdrawn_until: None,
             delayed_since: None,
             changed,
@@ -235,6 +239,17 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
         self.has_data(id) || document.is_some_and(|document| tables.runs_alone(document))
+    }
+
+    /// See [`TaskContainer::stays`].
+    fn stays(&self, tables: &Tables, id: &str) -> Option<&'static str> {
+        let own = self.get(id)?;
+        let document = tables.services.find(&own.service.id)?;
+        if is_pinned(&tables.resolved(document), Version::of(document)) {
+            Some("its volume is on this node")
+        } else {
+            tables.stays_with_folder(document, own.record.slot, self.me?).then_some("its folder is on this node")
+        }
     }
 
     /// The values of a task for templates.
@@ -588,8 +603,12 @@ impl OwnTasks {
         let Some(own) = self.tasks.get(id) else { return Ok(()) };
         let address = own.address.filter(|_| own.withdrawn_until.is_none());
         let is_enabled = address.is_some() && own.record.state == State::Running;
-        let done = self.container(id).publish(address, is_enabled, own.ports.clone(), None).await;
-        self.change(id, |own| own.is_unpublished = done.is_err());
+        let container = self.container(id);
+        let done = container.publish(address, is_enabled, own.ports.clone(), None).await;
+        self.change(id, |own| {
+            own.is_unpublished = done.is_err();
+            own.stays = container.stays;
+        });
         done.map(drop)
     }
 
@@ -610,6 +629,13 @@ impl OwnTasks {
                 own.is_unpublished = true;
             });
         }
+        // A folder can become a home while its task runs, as after an upgrade.
+        let tables = self.access.tables.snapshot();
+        for id in self.idle(|own| own.record.state == State::Running && own.record.slot == SLOT) {
+            let stays = self.stays(&tables, &id);
+            self.change(&id, |own| own.is_unpublished |= own.stays != stays);
+        }
+        drop(tables);
         for id in self.idle(|own| own.is_unpublished) {
             self.publish(&id).await?;
         }
@@ -641,7 +667,6 @@ impl OwnTasks {
         let (service, cancelled) = own.map(|own| (own.service, own.cancelled)).unwrap_or_default();
         let tables = self.access.tables.snapshot();
         let document = tables.services.find(&service.id);
-        let is_pinned = document.is_some_and(|document| is_pinned(&tables.resolved(document), Version::of(document)));
         let is_alone = document.is_some_and(|document| !tables.allows_two_on_node(document));
         let login = tables.secrets.find(&login_name(&service.id));
         let login = login.and_then(|secret| Reference::parse(&secret.spec.data));
@@ -651,7 +676,7 @@ impl OwnTasks {
             service,
             record,
             address,
-            is_pinned,
+            stays: self.stays(&tables, id),
             holds_slot: self.holds_slot(id),
             is_only_run: self.runs_once(id) && document.is_some_and(|document| document.spec.mode != Mode::Global),
             can_complete: self.can_complete(id),

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::decisions::News;
 use super::empty_homes::EmptyHomes;
 use super::late_list::LateList;
+use super::own_folders::{FolderRecorder, FolderSurvey};
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};
 use super::survey::Survey;
@@ -25,6 +26,7 @@ use crate::model::mutants::Mutant;
 use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
 use crate::model::volumes::announcement::Announcement;
+use crate::model::volumes::folders::{Interest, Seen};
 use crate::model::volumes::inventory::Inventory;
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
@@ -53,6 +55,7 @@ pub(super) struct OwnVolumes {
     survey: Survey,
     late_list: LateList,
     empty_homes: EmptyHomes,
+    folders: FolderSurvey,
     /// The engine has listed its volumes to this process.
     is_listed: bool,
     /// The volumes of tasks that have begun since the last list, by task.
@@ -126,7 +129,7 @@ impl OwnVolumes {
         self.survey.set_old();
     }
 
-    /// Asks the engine for its volumes, if the last list is old, and looks into empty homes.
+    /// Asks the engine for its volumes, if the last list is old, and looks into empty homes and at folders of the host.
     pub(super) fn refresh(&mut self, own: &OwnTasks, steps: &Steps) {
         let Some(me) = own.me() else { return };
         if let Some(questions) = self.survey.due(&own.access.tables.snapshot(), me, &self.machine) {
@@ -139,6 +142,13 @@ impl OwnVolumes {
         let homes = self.empty_homes.due(&self.machine);
         if !homes.is_empty() {
             steps.look_for_files(homes);
+        }
+        // Templates in paths need the description of this machine.
+        if self.is_published() {
+            let paths = self.folders.due(&own.access.tables.snapshot(), me, &self.machine);
+            if !paths.is_empty() {
+                steps.look_at_folders(paths);
+            }
         }
     }
 
@@ -207,6 +217,20 @@ impl OwnVolumes {
         }
     }
 
+    /// Takes a look at folders of the host.
+    pub(super) fn saw_folders(&mut self, asked: &BTreeMap<String, Interest>, seen: &BTreeMap<String, Seen>) {
+        self.folders.seen(&mut self.machine, asked, seen);
+    }
+
+    /// A task is about to start on these folders of the host.
+    pub(super) fn start_on_folders(&mut self, all: &BTreeMap<String, Seen>) {
+        for (path, seen) in all {
+            if let Some(folder) = self.machine.folders.get_mut(path) {
+                folder.start_on(seen, now_unix_ms());
+            }
+        }
+    }
+
     // ---- tasks -------------------------------------------------------------------------------------------------------
 
     /// A task is about to start.
@@ -218,6 +242,7 @@ impl OwnVolumes {
             self.survey.set_old();
         }
         mounting.volumes.retain(|_| self.is_listed && depends_on_volumes(document));
+        mounting.folders = FolderRecorder { machine: &mut self.machine, own, tables, me }.mount(id, document);
         mounting
     }
 
@@ -287,6 +312,7 @@ impl OwnVolumes {
             let platform = member.platform.clone().map(|platform| (platform.os, platform.arch));
             (self.machine.os, self.machine.arch) = platform.unwrap_or_default();
         }
+        FolderRecorder { machine: &mut self.machine, own, tables, me }.note_all();
         if self.versioned != self.machine {
             self.machine.version = now_unix_ms().max(self.machine.version.saturating_add(1));
             self.versioned = self.machine.clone();

@@ -1,6 +1,6 @@
 //! Steps: what takes time runs in a task of its own, and its result comes back through a channel.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::pin::pin;
@@ -26,11 +26,13 @@ use crate::model::protocol::Rules;
 use crate::model::service::{ENGINE_SOCKETS, MountKind, ServiceSpec};
 use crate::model::task::State;
 use crate::model::template::Expanded;
+use crate::model::volumes::folders::{Interest, Seen};
 use crate::model::volumes::inventory::{Inventory, Known, Questions};
 use crate::model::volumes::root::Root;
 use crate::tasks::access::{Access, Deferred, Interrupted};
 use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
+use crate::tasks::expected_folders::ExpectedFolders;
 use crate::tasks::expected_volumes::Expected;
 use crate::tasks::files::{ReadyFiles, TaskFiles};
 use crate::tasks::mounted_files;
@@ -77,6 +79,10 @@ pub(super) enum Done {
     Opened { id: String },
     /// A task is about to start on this folder of its home. Its step goes on.
     AtHome { volume: String, root: Root },
+    /// A task is about to start on these folders of the host. Its step goes on.
+    AtFolders { seen: BTreeMap<String, Seen> },
+    /// The answer of [`Engine::folders`], with its question.
+    SawFolders { asked: BTreeMap<String, Interest>, seen: BTreeMap<String, Seen> },
     /// The homes that have got files, among those that were empty.
     Filled { volumes: Vec<String> },
     /// The Docker Engine has removed a container, or not.
@@ -99,6 +105,7 @@ pub(super) struct Mounting {
     /// See [`TaskContainer::is_accepted`].
     pub(super) asks: bool,
     pub(super) volumes: Vec<Expected>,
+    pub(super) folders: ExpectedFolders,
 }
 
 /// Starts steps. They end with the runner.
@@ -171,7 +178,7 @@ impl Steps {
         id: &str,
         document: &Arc<Document>,
         first_stops: Option<String>,
-        Mounting { asks, volumes }: Mounting,
+        Mounting { asks, volumes, folders }: Mounting,
     ) {
         let Some(needs) = Needs::of(own, id, document) else { return };
         let first_stops = first_stops.map(|old| {
@@ -192,6 +199,12 @@ impl Steps {
                     () = task.cancelled.notified() => return Ok(None),
                     ready = needs.get(&task) => ready?,
                 };
+                let seen = folders.look(&*task.access.engine).await;
+                let checked = folders.check(&seen);
+                if !seen.is_empty() {
+                    let _ = results.send(Done::AtFolders { seen }).await;
+                }
+                checked?;
                 if asks {
                     if !task.is_accepted(needs.place.node).await {
                         return Ok(None);
@@ -302,6 +315,12 @@ impl Steps {
             }
             Some(Done::Filled { volumes })
         });
+    }
+
+    /// See [`Engine::folders`].
+    pub(super) fn look_at_folders(&self, asked: BTreeMap<String, Interest>) {
+        let engine = Arc::clone(&self.access.engine);
+        self.spawn(async move { Some(Done::SawFolders { seen: engine.folders(asked.clone()).await, asked }) });
     }
 
     /// Removes the stamp of gossipd 0.6.0 from a folder. After a failure, the next list finds the stamp again.

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use gossipd::record::{NodeId, Status};
 
 use crate::args::MoveArgs;
-use crate::cli::volumes::{SLOTS_MAX, choice, is_of};
+use crate::cli::volumes::{SLOTS_MAX, check_no_folder, choice, is_of};
 use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, Tables};
 use crate::model::service::Mode;
@@ -100,6 +100,7 @@ impl Plan {
     /// # Errors
     /// Why the move is refused, with the way out.
     pub(super) fn new(tables: &Tables, args: &MoveArgs) -> Result<(Self, Vec<Slot>)> {
+        check_no_folder(&args.volumes)?;
         let (machines, data) = (&tables.volumes.machines, ViewData::of(tables));
         let (from, to) = (find_node(tables, &args.from)?, find_node(tables, &args.to)?);
         ensure!(from != to, "--from and --to are the same node");
@@ -225,6 +226,16 @@ impl Plan {
             && (service.job.is_some() || service.runs_once)
         {
             return Err(unmovable(&task.name, volumes.first().map_or("", String::as_str)));
+        }
+        if let Some(home) =
+            service.folder_home(slot.1).filter(|home| home.node != self.to && !home.filled.contains(&self.to))
+        {
+            bail!(
+                "{name} also writes to the folder {}, which has no files on {to}, and a move copies no folder; copy it, and try again after 5 s; if the task only reads it, mount it with :ro; if the task can start without its files, run 'docker service update --label-add gossipd.volumes={} {}'",
+                home.paths.join(", "),
+                home.cache_label,
+                slot.0
+            );
         }
         // The claim of this move has its room already.
         let is_claim = |task: &ListedTask| task.node == self.to && is_of(task, slot) && task.record.state.is_live();

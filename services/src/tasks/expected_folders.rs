@@ -1,0 +1,57 @@
+//! The last look at the folders of a task before its container starts. The planner has decided by a look that may be a minute old, or from
+//! before a reboot.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use tokio::time::timeout;
+
+use super::access::Interrupted;
+use crate::engine::api::Engine;
+use crate::model::volumes::folders::{HostFolder, Interest, Seen};
+
+/// A disk that answers later hangs.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a task has to find at a path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Expectation {
+    /// The slot has no data there yet.
+    Anything,
+    /// The disk on which the last task has written.
+    Home(Box<HostFolder>),
+    /// The files that an operator has copied from the last home.
+    Files,
+}
+
+/// The folders of a task, by their paths.
+#[derive(Debug, Default)]
+pub(crate) struct ExpectedFolders(pub(crate) BTreeMap<String, Expectation>);
+
+impl ExpectedFolders {
+    /// Empty: the task has no folders, or a disk hangs.
+    pub(crate) async fn look(&self, engine: &dyn Engine) -> BTreeMap<String, Seen> {
+        if self.0.is_empty() {
+            return BTreeMap::new();
+        }
+        let paths = self.0.keys().map(|path| (path.clone(), Interest::Used)).collect();
+        timeout(LOOK_TIMEOUT, engine.folders(paths)).await.unwrap_or_default()
+    }
+
+    /// # Errors
+    /// A folder lacks the data of the slot.
+    pub(crate) fn check(&self, seen: &BTreeMap<String, Seen>) -> Result<()> {
+        for (path, expectation) in &self.0 {
+            let is_met = match expectation {
+                Expectation::Anything => true,
+                Expectation::Home(recorded) => seen.get(path).is_some_and(|seen| !recorded.lacks_disk(seen)),
+                Expectation::Files => seen.get(path).is_some_and(|seen| seen.root.has_files),
+            };
+            if !is_met {
+                return Err(anyhow!("the folder {path} lacks the files of the last task").context(Interrupted));
+            }
+        }
+        Ok(())
+    }
+}
