@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gossipd::client::Client;
 use gossipd::record::Role;
 
+use super::deploys::Deploys;
 use super::events::Events;
 use super::http::Request;
 use super::refusal::{Refusal, refuse};
@@ -33,6 +34,7 @@ pub(crate) struct Api {
     pub(crate) attached: OwnAttached,
     pub(crate) execs: Execs,
     pub(crate) judge: Judge,
+    pub(crate) deploys: Deploys,
     /// The options of this agent for the addresses of tasks, and for the tunnels.
     pub(crate) pool: Pool,
     pub(crate) data_path_port: u16,
@@ -71,6 +73,7 @@ impl Api {
             attached,
             execs: Execs::default(),
             judge: Judge::default(),
+            deploys: Deploys::default(),
             pool: Pool::TASKS,
             data_path_port: DATA_PATH_PORT,
             is_readonly,

@@ -29,6 +29,7 @@ mod connection;
 #[cfg(test)]
 mod connection_tests;
 mod containers;
+mod deploys;
 pub(crate) mod events;
 mod exchange;
 #[cfg(test)]

@@ -59,6 +59,7 @@ impl Api {
         self.writes.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "label", "mode", "runtime"])?;
+        self.deploys.note(request, &self.tables.snapshot());
         let shown = self.shown_state().await;
         let matches = |document: &&Arc<Document>| {
             filters.match_start("id", &document.id)
@@ -123,7 +124,9 @@ impl Api {
     }
 
     pub(crate) async fn create_service(&self, request: &Request) -> Reply {
-        let created = self.writes.create(self.submitted(request).await, self.login(request)).await;
+        let mut submitted = self.submitted(request).await;
+        submitted.listed = Membership::parse(&request.body).stack.and_then(|stack| self.deploys.listed(&stack));
+        let created = self.writes.create(submitted, self.login(request)).await;
         let Created { id, warnings } =
             created.map_err(|refused| self.name_started_services(&request.body, refused.into()))?;
         let tables = self.tables.snapshot();

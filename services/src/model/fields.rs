@@ -9,8 +9,8 @@ use gossipd::api::{
     PREFER_LABEL, PREFER_MIN_LABEL, PUBLISH_ADDRESS_LABEL, TAGS_LABEL, WEIGHT_LABEL, check_traffic_labels,
 };
 use gossipd_core::reserved::{
-    CONFIGS_LABEL, DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, MONITOR_LABEL, PUBLISH_LABEL_PREFIX,
-    REBALANCE_LABEL, STICKY_LABEL, VOLUMES_LABEL,
+    ALLOW_TWIN_LABEL, CONFIGS_LABEL, DOCKER_SOCKET_LABEL, LABEL_PREFIX, LOCAL_LABEL, MONITOR_LABEL,
+    PUBLISH_LABEL_PREFIX, REBALANCE_LABEL, STICKY_LABEL, VOLUMES_LABEL,
 };
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ pub(super) const SHARED: &str = "shared";
 /// The value of [`CONFIGS_LABEL`] for a service.
 pub(crate) const COPY: &str = "copy";
 /// The labels of a service that have an effect.
-const LABELS: [&str; 12] = [
+const LABELS: [&str; 13] = [
     PUBLISH_ADDRESS_LABEL,
     LOCAL_LABEL,
     STICKY_LABEL,
@@ -36,6 +36,7 @@ const LABELS: [&str; 12] = [
     REBALANCE_LABEL,
     MONITOR_LABEL,
     CONFIGS_LABEL,
+    ALLOW_TWIN_LABEL,
 ];
 /// What stands for a field that is no field: the value `sctp` of a port.
 const SCTP: &str = "protocol sctp";

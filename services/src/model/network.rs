@@ -11,6 +11,8 @@ use super::protections::Protections;
 
 /// The network of the machine itself.
 pub(crate) const HOST_NETWORK: &str = "host";
+/// The label in which Docker's client names the stack of a service.
+pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// The one network of the local Docker Engine that all tasks and attached containers are in.
 pub(crate) const DOCKER_NETWORK: &str = "gossipd";
 
@@ -86,7 +88,7 @@ impl Spec for Membership {
             (text(field(network, "Target")).to_owned(), aliases.collect())
         };
         let servers = list(path(content, "TaskTemplate.ContainerSpec.DNSConfig.Nameservers")).iter();
-        let stack = field(content, "Labels").get("com.docker.stack.namespace");
+        let stack = field(content, "Labels").get(STACK_LABEL);
         Self {
             service: field(content, "Name").as_str().map(str::to_owned),
             stack: stack.and_then(Value::as_str).map(str::to_owned),

@@ -104,6 +104,8 @@ pub(crate) struct Mount {
     pub(crate) kind: MountKind,
     /// With templates.
     pub(crate) source: String,
+    /// Its path in the container.
+    pub(crate) target: String,
     pub(crate) is_written: bool,
     /// The mount has options for the driver, with which an engine that lacks the volume creates it.
     pub(crate) has_options: bool,
@@ -278,7 +280,8 @@ impl Mount {
         let (has_options, is_written) = (!is_blank(field(driver, "Options")), *field(mount, "ReadOnly") != true);
         let device = is_bind(text(path(driver, "Options.o"))).then(|| text(path(driver, "Options.device")).to_owned());
         let creates_path = *path(mount, "BindOptions.CreateMountpoint") == true;
-        Some(Self { kind, source: source.to_owned(), is_written, has_options, device, creates_path })
+        let target = text(field(mount, "Target")).to_owned();
+        Some(Self { kind, source: source.to_owned(), target, is_written, has_options, device, creates_path })
     }
 }
 

@@ -11,6 +11,7 @@
 //! | [`outages`], [`verdicts`] | rule 11; stories about what `gossipctl status` says of services |
 //! | [`copies`] | chosen stories about volumes |
 //! | [`folders`] | stories about a singleton with a local folder |
+//! | [`twins`] | stories about a new singleton on the files of another |
 //! | [`moves`] | moves of volumes, in lives and in stories |
 //! | [`databases`] | lives of a database, in which each option meets each operation |
 //! | [`bad_days`] | chosen stories of that kind, with what the operator reads |
@@ -101,6 +102,7 @@ mod story;
 mod suspects;
 mod trial;
 mod turns;
+mod twins;
 mod updates;
 mod verdicts;
 mod writers;

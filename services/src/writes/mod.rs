@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`checks`] | what a request makes of a spec, and why it is refused (pure) |
 //! | [`attempts`] | whether a write tries a failed update again (pure) |
+//! | [`twins`] | whether a new service would be a second server on the same files (pure) |
 //! | [`services`] | the writes |
 //! | [`files`] | configs, secrets and logins, with their data |
 //! | [`new_group`] | the wait of a change on a new founder |
@@ -17,6 +18,7 @@ pub(crate) mod new_group;
 mod refusal;
 mod repairs;
 pub(crate) mod services;
+mod twins;
 
 use std::sync::Arc;
 use std::time::Duration;

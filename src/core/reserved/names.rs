@@ -72,6 +72,8 @@ names! {
     DOCKER_SOCKET_LABEL = "gossipd.docker-socket", Label, User, 2;
     /// Label of a service: `copy` if its configs are copied into its volumes. Label of a container: `mounted` if it has a config that this would copy.
     CONFIGS_LABEL = "gossipd.configs", Label, User, 8;
+    /// Label of a service with one replica: `true` lets it run the same program on the same files as another such service.
+    ALLOW_TWIN_LABEL = "gossipd.allow-twin", Label, User, 11;
     /// Label of an endpoint with its health check: `http://HOST[:PORT]/PATH` or `tcp://HOST:PORT`. The endpoint's node runs the check.
     CHECK_LABEL = "gossipd.check", Label, User, 1;
     /// Label with the time between two checks. Default: "2s".
