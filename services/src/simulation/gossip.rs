@@ -96,6 +96,8 @@ pub(super) struct Gossipd {
     /// When it has heard each machine last, and how far the machine was.
     heard: Vec<Option<(Instant, u64)>>,
     is_isolated: bool,
+    /// It does not notice that it is cut off, as in the first moment of a cut.
+    pub(super) is_unaware: bool,
     /// The number of the last lease of the endpoint `worker`, and when that endpoint goes.
     lease: (u64, Option<Instant>),
     /// The tables of the agent, while one runs.
@@ -142,6 +144,7 @@ impl Gossipd {
             members,
             heard,
             is_isolated: false,
+            is_unaware: false,
             lease,
             reader,
             reports: BTreeMap::new(),
@@ -413,10 +416,11 @@ impl Gossipd {
         let limit = if up.len() > 1 { DETECTION } else { ALONE_TIMEOUT };
         let is_silent = |other: &&usize| self.heard[**other].is_none_or(|(at, _)| at.elapsed() > limit);
         let silent: Vec<_> = up.iter().filter(is_silent).copied().collect();
-        self.is_isolated = up.len() > 1 && silent.len() == up.len();
+        let hears_none = up.len() > 1 && silent.len() == up.len();
+        self.is_isolated = hears_none && !self.is_unaware;
         self.reader.iter().for_each(|reader| reader.set_standing(self.standing()));
         let refused_by = std::mem::take(&mut self.refused_by);
-        if self.is_isolated {
+        if hears_none {
             return;
         }
         for other in silent {

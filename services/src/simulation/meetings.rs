@@ -37,10 +37,12 @@ pub(super) fn holds(story: impl AsyncFnOnce(&Shared, Operator, Operator)) {
 }
 
 impl Shared {
-    /// Cuts the last machine off while writes are made.
+    /// Cuts the last machine off while writes are made. It does not notice that, or it would refuse them.
     async fn apart<T>(&self, writes: impl Future<Output = T>) -> T {
         self.lock().machines[MACHINES - 1].is_cut_off = true;
+        self.lock().machines[MACHINES - 1].gossipd.is_unaware = true;
         let done = writes.await;
+        self.lock().machines[MACHINES - 1].gossipd.is_unaware = false;
         self.lock().machines[MACHINES - 1].is_cut_off = false;
         self.calm().await;
         done

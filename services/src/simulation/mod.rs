@@ -16,6 +16,7 @@
 //! | [`databases`] | lives of a database, in which each option meets each operation |
 //! | [`bad_days`] | chosen stories of that kind, with what the operator reads |
 //! | [`meetings`] | chosen writes that meet |
+//! | [`minority`] | writes through a manager that reaches few nodes |
 //! | [`story`] | what the further stories need |
 //! | [`restarts`] | stories about the end of a task, and the start of the next task |
 //! | [`spread`] | lives and stories about the number of tasks on each node; rule 12 |
@@ -85,6 +86,7 @@ mod late_lists;
 mod life;
 mod machines;
 mod meetings;
+mod minority;
 mod moves;
 mod once;
 mod operator;

@@ -1,6 +1,7 @@
 //! Stories about the slots of a service without data: crashes, partitions, drains, updates and scales.
 
 use gossipd::api::Capacity;
+use gossipd::record::Role;
 use serde_json::json;
 
 use super::gossip::protocol;
@@ -80,6 +81,10 @@ fn cut_off(seed: u64) {
     // Slots without a task are no reason either.
     with_six_tasks(seed, async |mut web| {
         let before = web.load([0]);
+        // Only the last manager takes a deploy while it is cut off.
+        web.world.change_members(|machine, member| {
+            member.role = Some(if machine == 0 { Role::Manager } else { Role::Worker })
+        });
         web.split(0..1);
         wait(2).await;
         web.deploy(1, 12).await;

@@ -6,6 +6,7 @@
 //! | [`checks`] | what a request makes of a spec, and why it is refused (pure) |
 //! | [`attempts`] | whether a write tries a failed update again (pure) |
 //! | [`twins`] | whether a new service would be a second server on the same files (pure) |
+//! | [`minority`] | whether this manager reaches enough nodes to write a service (pure) |
 //! | [`services`] | the writes |
 //! | [`files`] | configs, secrets and logins, with their data |
 //! | [`new_group`] | the wait of a change on a new founder |
@@ -14,6 +15,7 @@
 mod attempts;
 pub(crate) mod checks;
 pub(crate) mod files;
+mod minority;
 pub(crate) mod new_group;
 mod refusal;
 mod repairs;

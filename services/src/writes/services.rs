@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::attempts::Attempt;
 use super::checks::{self, Checked, Submitted};
 use super::files::Login;
-use super::{Cause, Refused, Writes, check_index, find};
+use super::{Cause, Refused, Writes, check_index, find, minority};
 use crate::cluster::Tables;
 use crate::cluster::documents::{Change, Previous};
 use crate::cluster::virtual_addresses;
@@ -60,8 +60,15 @@ impl Writes {
         find(&self.tables.snapshot().services, "service", reference)
     }
 
-    pub(crate) async fn create(&self, submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
+    /// The right to write a service.
+    async fn service_writer(&self) -> Result<Writer<'_>, Refused> {
         let writer = self.writer().await?;
+        minority::check(&self.tables.snapshot())?;
+        Ok(writer)
+    }
+
+    pub(crate) async fn create(&self, submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
+        let writer = self.service_writer().await?;
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
         let mut free = self.free_addresses(&id, &spec)?.into_iter().peekable();
@@ -108,7 +115,7 @@ impl Writes {
         next: Next,
         login: Option<Login<'_>>,
     ) -> Result<Vec<String>, Refused> {
-        let writer = self.writer().await?;
+        let writer = self.service_writer().await?;
         let document = self.service(reference)?;
         check_index(read, document.index)?;
         self.replace(&writer, &document, next, login).await
@@ -116,7 +123,7 @@ impl Writes {
 
     /// Changes the number of tasks, as `docker service scale` does.
     pub(crate) async fn scale(&self, reference: &str, count: u32) -> Result<(), Refused> {
-        let writer = self.writer().await?;
+        let writer = self.service_writer().await?;
         let document = self.service(reference)?;
         let mut body = stored::shown(&document.content, |network| self.tables.snapshot().network_id(network));
         let place =
@@ -132,7 +139,7 @@ impl Writes {
 
     /// Brings the previous spec of a service back, as its update has failed. Does nothing if the service has changed since.
     pub(crate) async fn roll_back(&self, failed: &Document) -> Result<(), Refused> {
-        let writer = self.writer().await?;
+        let writer = self.service_writer().await?;
         let is_present =
             self.tables.snapshot().services.with_id(&failed.id).is_some_and(|service| service.index == failed.index);
         let Some(previous) = failed.previous.as_ref().filter(|_| is_present) else { return Ok(()) };
@@ -147,7 +154,7 @@ impl Writes {
     }
 
     pub(crate) async fn remove(&self, reference: &str) -> Result<(), Refused> {
-        let writer = self.writer().await?;
+        let writer = self.service_writer().await?;
         let (documents, id, name) = {
             let all = &self.tables.snapshot().services;
             let name =

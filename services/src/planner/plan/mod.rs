@@ -110,7 +110,7 @@ pub(crate) use self::side::Side;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 pub(crate) use self::tasks::{OfService, Tasks};
 use self::update::Progress;
-pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View};
+pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View, reaches_half};
 
 /// How long nothing else has to change until a substitute gives way to the original, or until tasks are rebalanced, in milliseconds.
 const STABLE_MS: u64 = 5_000;

@@ -155,9 +155,14 @@ impl View<'_> {
     /// Tasks that must not run twice count all members.
     pub(super) fn sees_half(&self, service: &Service) -> bool {
         let counts_all = service.is_exclusive || service.has_data() || service.job.is_some();
-        let members = self.nodes.values().filter(|node| counts_all || !node.has_failed_alone);
-        2 * members.clone().filter(|node| is_witness(node)).count() >= members.count()
+        reaches_half(self.nodes, counts_all)
     }
+}
+
+/// Whether this node is in no minority. `counts_all`: members that have failed alone count, too.
+pub(crate) fn reaches_half(nodes: &BTreeMap<NodeId, Node>, counts_all: bool) -> bool {
+    let members = nodes.values().filter(|node| counts_all || !node.has_failed_alone);
+    2 * members.clone().filter(|node| is_witness(node)).count() >= members.count()
 }
 
 /// Whether a node counts for the side of this node in a partition.
