@@ -143,7 +143,7 @@ pub(crate) struct NetworkConfig {
     pub(crate) has_names_for_host: bool,
     /// The firewall of the operator names the address to which gossipd 0.4.0 has forwarded queries, so the queries still go there.
     pub(crate) keeps_former_names_address: bool,
-    /// Docker leaves all ports of containers open, so the agent [closes them](super::unpublished) without an exception.
+    /// Docker leaves all ports of containers open, so they depend on [the rules of the agent](super::unpublished).
     pub(crate) guards_ports: bool,
     /// Tasks on nodes that are down.
     pub(crate) lost: BTreeSet<SocketAddr>,

@@ -393,8 +393,6 @@ table inet gossipd_services {
   oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } accept
   ct state established,related accept
   ct status dnat accept
-  iifname \"docker*\" oifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip daddr != @separated accept
-  iifname \"br-*\" oifname { \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } ip daddr != @separated accept
   drop
  }
  chain tcp-8080 {

@@ -13,7 +13,7 @@ use crate::host::tools::{LastError, read};
 /// The chain that gives queries their destination.
 const QUERIES: &str = "names_query";
 /// The names of the bridges that Docker makes by itself.
-pub(super) const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
+const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
 
 /// Whether the firewall of another program names [`SOCKETS`]. gossipd 0.4.0 has forwarded the queries to that address, and an operator may admit
 /// only that address. If a firewall cannot be read, queries keep the address that the last process has chosen.

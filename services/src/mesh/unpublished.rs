@@ -3,10 +3,7 @@
 //! Docker protects only the bridge of its own node, and [not with each backend](crate::engine::guard). It passes the packets of its containers
 //! on to the tunnels, and the next node cannot tell them from packets of this node. So the node of the sender decides.
 
-use std::fmt::Write as _;
-
-use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNELS};
-use super::names::DOCKER_BRIDGES;
+use super::config::{NetworkConfig, OWN_LINKS, TABLE};
 use super::netlink;
 use super::table::Table;
 
@@ -22,19 +19,13 @@ pub(super) fn is_in_kernel() -> bool {
 
 /// Other machines, and containers of other networks, connect only to ports that the agent or Docker has published.
 pub(super) fn add_rules(config: &NetworkConfig, table: &mut Table) {
-    let mut rules = format!(
+    let rules = format!(
         "iifname {OWN_LINKS} accept
         oifname != {OWN_LINKS} accept
         ct state established,related accept
-        ct status dnat accept\n"
+        ct status dnat accept
+        drop"
     );
-    if !config.guards_ports {
-        // The name server tells these containers the addresses of services without a network.
-        for bridge in DOCKER_BRIDGES {
-            let _ = writeln!(rules, "iifname \"{bridge}\" oifname {TUNNELS} ip daddr != @separated accept");
-        }
-    }
-    rules.push_str("drop");
 
     // Before the counters, which would take the packets for those that another firewall drops.
     let chain = if config.guards_ports { GUARDING } else { ORDINARY };

@@ -46,7 +46,7 @@ fn serve(machines: &[Machine<'_>], name: &str, node: usize, options: &str) -> St
 }
 
 #[test]
-fn plain_containers_and_neighbours_reach_no_unpublished_port_in_an_overlay_network_of_another_node() {
+fn plain_containers_and_neighbours_reach_no_unpublished_port_of_another_node() {
     on_three_machines(present_programs(), |machines| {
         let [near, _, neighbour] = &*machines else { unreachable!() };
         near.swarm.docker("network create --driver overlay --attachable shop");
@@ -61,9 +61,10 @@ fn plain_containers_and_neighbours_reach_no_unpublished_port_in_an_overlay_netwo
         let node = hosts::v4(1);
 
         for container in ["plain", "composed"] {
-            assert!(is_served(near, container, &bare), "{container} has lost the service without a network");
             assert!(is_served(near, container, &format!("{node}:8080")), "{container} has lost the published port");
-            assert!(!is_served(near, container, &web) && !is_served(near, container, &db), "{container}");
+            for address in [&bare, &web, &db] {
+                assert!(!is_served(near, container, address), "{container} reaches {address}");
+            }
         }
         assert!(is_served(near, "own", "web") && is_served(near, "host", &bare));
 
