@@ -488,7 +488,7 @@ async fn value_that_is_refused_today_keeps_no_stored_service_from_being_scaled_o
         (
             json!({}),
             json!({ "Labels": { "gossipd.publish.adress": "10.0.0.0/8" } }),
-            "expected gossipd.publish.address",
+            "did you mean gossipd.publish.address?",
         ),
         (json!({}), json!({ "EndpointSpec": { "Ports": [port(80), port(20)] } }), "duplicate published ports provided"),
         (json!({}), json!({ "Labels": { "n": 1 } }), "expected an object of texts"),
@@ -561,12 +561,14 @@ async fn config_at_resolv_conf_gets_a_warning_at_create_and_update() {
 }
 
 #[tokio::test]
-async fn change_of_the_mode_is_refused_and_an_unknown_label_of_gossipd_gets_a_warning() {
+async fn unknown_label_of_gossipd_and_a_change_of_the_mode_are_refused() {
     let agent = Agent::start_manager().await;
     let mut spec = json!({ "Name": "web", "Labels": { "gossipd.wieght": "2", "gossipd.weight": "2" }, "Mode": { "Global": {} },
         "TaskTemplate": { "ContainerSpec": { "Image": "nginx" } } });
-    let (_, answer) = agent.ask("POST /services/create", &spec).await;
-    assert_eq!(answer["Warnings"], json!(["label gossipd.wieght has no effect: this version does not know it"]));
+    let (status, answer) = agent.ask("POST /services/create", &spec).await;
+    assert!(status == 400 && answer["message"].as_str().unwrap().contains("did you mean gossipd.weight?"), "{answer}");
+    spec["Labels"] = json!({ "gossipd.weight": "2" });
+    assert_eq!(agent.ask("POST /services/create", &spec).await.0, 201);
     spec["Mode"] = json!({ "Replicated": {} });
     let line = format!("POST /services/web/update?version={}", agent.get("/services/web").await["Version"]["Index"]);
     let (status, answer) = agent.ask(&line, &spec).await;

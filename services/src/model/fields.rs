@@ -181,21 +181,23 @@ pub(crate) fn check_service(spec: &Value, before: &Value) -> Result<(), String> 
     if let Some(value) = configs.filter(|value| *value != COPY && configs != known.get(CONFIGS_LABEL)) {
         return Err(format!("label {CONFIGS_LABEL}={value}: expected {COPY}, or leave the label out"));
     }
-    if let Some(key) = unknown_labels(spec, before).find(|key| key.starts_with(PUBLISH_LABEL_PREFIX)) {
-        let known: Vec<_> = LABELS.into_iter().filter(|known| known.starts_with(PUBLISH_LABEL_PREFIX)).collect();
-        return Err(format!("label {key} is not known: expected {}", known.join(", ")));
+    let is_unknown = |key: &&String| key.starts_with(LABEL_PREFIX) && !LABELS.contains(&key.as_str());
+    if let Some(key) = labels.keys().filter(is_unknown).find(|key| !known.contains_key(*key)) {
+        return Err(format!(
+            "label {key} is not known; did you mean {}? Other labels need another prefix",
+            nearest_label(key)
+        ));
     }
     let known = unused_of_service(before);
     let new = unused_of_service(spec).into_iter().find(|name| !known.contains(name));
     new.map_or(Ok(()), |name| Err(refuse(&SERVICE, &name)))
 }
 
-/// The labels below `gossipd.` that a spec adds, and that this version does not know.
-pub(crate) fn unknown_labels(spec: &Value, before: &Value) -> impl Iterator<Item = String> + use<> {
-    let [labels, known] = [spec, before].map(super::json::labels);
-    labels
-        .into_keys()
-        .filter(move |key| key.starts_with(LABEL_PREFIX) && !LABELS.contains(&key.as_str()) && !known.contains_key(key))
+/// The known label with the most similar name.
+fn nearest_label(key: &str) -> &'static str {
+    // The work grows with the length.
+    let key: String = key.chars().take(64).collect();
+    LABELS.into_iter().min_by_key(|known| strsim::damerau_levenshtein(&key, known)).unwrap_or_default()
 }
 
 /// The labels of a service that say how traffic reaches its tasks.

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{Cause, Refused, twins};
 use crate::cluster::Tables;
 use crate::model::document::{Document, Spec as _};
-use crate::model::fields::{check_service, unknown_labels};
+use crate::model::fields::check_service;
 use crate::model::ids::fnv1a;
 use crate::model::json::{entry, field, list, path, path_mut, text};
 use crate::model::net::{PublishedPort, RESERVED};
@@ -153,14 +153,7 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     let idle = spec.placement.idle_preferences().map(|key| {
         format!("placement preference {key:?} has no effect: expected node.labels.NAME or engine.labels.NAME")
     });
-    let labels =
-        unknown_labels(&content, stored).map(|key| format!("label {key} has no effect: this version does not know it"));
-    let warnings = findings
-        .warnings(|name| parameters.contains(name))
-        .chain(idle)
-        .chain(labels)
-        .chain(own_resolver(&spec))
-        .collect();
+    let warnings = findings.warnings(|name| parameters.contains(name)).chain(idle).chain(own_resolver(&spec)).collect();
     Ok(Checked { content, spec, warnings })
 }
 
