@@ -276,6 +276,10 @@ impl Advice<'_> {
                     ),
                 )
             }
+            Wait::Unsurveyed((node, volume)) => problem(
+                format!("waits until {} has checked that its volume {volume} is still empty", machines.name(*node)),
+                "if that lasts, see 'gossipctl status' there".to_owned(),
+            ),
             Wait::Folder { home, cause } => self.of_folder(home, *cause),
             Wait::Reader { writer, volume, label, why } => self.of_reader(writer, volume, label, *why),
         }

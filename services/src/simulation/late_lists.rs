@@ -94,3 +94,19 @@ fn wait_for_a_list_that_never_comes_ends_after_a_minute_or_by_the_command_of_its
         });
     }
 }
+
+#[test]
+fn new_database_starts_on_the_empty_volume_that_was_filled_a_moment_ago() {
+    for (filled, list_delay_s) in [(0, 0), (1, 0), (2, 0), (1, 15), (2, 15)] {
+        tell([3, 1], async |world, first| {
+            (0..3).for_each(|machine| world.lock().write_by_hand(machine, VOLUME, []));
+            wait(5).await;
+            world.lock().machines[filled].dockerd.list_delay = Duration::from_secs(list_delay_s);
+            wait(3).await;
+            // The engine has no event for `tar` or `rsync` on the host.
+            world.lock().disk_of(filled).write(VOLUME, ["row".to_owned()]);
+            first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
+            assert_eq!(world.place(VOLUME).await, filled);
+        });
+    }
+}

@@ -131,7 +131,7 @@ impl Listing {
 
     /// The warning for a new spec with which a slot waits for an operator. The writer that a reader waits for may start in a moment.
     pub(crate) fn wait_warning(&self, document: &Document) -> Option<String> {
-        let lasts = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Home(wait) if !matches!(wait, Wait::Reader { why: Unread::Unplaced, .. }));
+        let lasts = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Home(wait) if !matches!(wait, Wait::Reader { why: Unread::Unplaced, .. } | Wait::Unsurveyed(_)));
         let (slot, _) =
             obstacles(self.planner.view(), &self.placed(document)).into_iter().find(|(_, obstacle)| lasts(obstacle))?;
         Some(format!("the next task of {}.{slot} {}", document.name, self.obstacle(document, slot)?))

@@ -62,6 +62,10 @@ pub(crate) struct Announcement {
     /// Volumes that may have data, and that `machine` lacks or has as empty, as the engine is late with its list.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unlisted: BTreeSet<String>,
+    /// The services that write a volume which is empty here: their indexes when the agent last looked into it, by their ids. gossipd 0.10.0
+    /// neither writes nor reads them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) surveyed: BTreeMap<String, u64>,
 }
 
 /// What an agent knows of the past, and others may not.
@@ -182,7 +186,7 @@ mod tests {
         let with_hearsay = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"hearsay":{"failed":{"bj8muio9ov1wkkxg7ts1lqozc":3},"pasts":{"s1":{"version":7,"cut":0,"runs":"-c"}}}}"#;
         let with_stamp = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older"},"given_up":5,"left":6,"root_stamp":{"id":1,"count":5,"mount":2},"doubt":"empty"}}}}"#;
         let with_disks = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older","is_unmounted":true,"left_ms":4},"disks":{"folder":{"path":"/mnt/data","disk":{"point":"/mnt","source":"/dev/sdb","id":"b","mount":2,"has_engine":true},"had_files":true},"others":[{"id":"a","left_ms":4},{"id":"c"}],"replaced":{"point":"/","source":"/dev/sda","id":"a","mount":1}}}}}}"#;
-        let with_unlisted = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"unlisted":["data"]}"#;
+        let with_unlisted = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"unlisted":["data"],"surveyed":{"s1":4}}"#;
         let with_folders = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{},"folders":{"/mnt/filer":{"kind":"network"},"/srv/copy":{"kind":"local","has_files":true},"/srv/db":{"kind":"local","uses":[{"service":"db","stamp":5}],"is_missing":true,"disks":{"folder":{"path":"/srv/db","disk":{"point":"/srv","source":"/dev/sdb","mount":2}}}}}}}"#;
         for text in [text, with_facts, with_hearsay, with_stamp, with_disks, with_unlisted, with_folders] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();

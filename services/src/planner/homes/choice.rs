@@ -8,6 +8,7 @@ use super::readers::Reading;
 use super::writers::{Ledger, Need};
 use super::{Cause, Home, Nodes, Place, Search, Unread, Wait};
 use crate::model::mutants::Mutant;
+use crate::model::volumes::state::{CopyState, OnDisk};
 
 /// The needs of a slot for all volumes that it writes.
 #[derive(Debug, Default)]
@@ -67,6 +68,15 @@ impl<'a> Search<'a> {
         late.find_map(|(node, names)| Some(self.place(source, slot, *node)).filter(|(_, name)| names.contains(name)))
     }
 
+    /// An empty volume of a slot that its agent has not [surveyed](super::Storage::surveyed) yet.
+    fn unsurveyed_copy(&self, source: &str, slot: u32) -> Option<Place> {
+        let is_empty = |(node, name): &Place| {
+            matches!(self.machines().state(*node, name), Some(CopyState::Kept { disk: OnDisk::Empty, .. }))
+        };
+        let late = self.view.storage.surveyed.iter().filter(|(_, services)| !services.contains(&self.service.id));
+        late.map(|(node, _)| self.place(source, slot, *node)).find(is_empty)
+    }
+
     fn needs(&self, ledgers: &[Ledger<'a>], slot: u32) -> Result<Needs<'a>, Wait> {
         let mut all: Vec<_> = ledgers.iter().map(|ledger| (ledger.source, self.need(ledger, slot))).collect();
         // Homes come first, so that the advice brings the other volumes to a home, and not to a dead machine.
@@ -75,10 +85,13 @@ impl<'a> Search<'a> {
         for (source, need) in all {
             needs.has_own |= matches!(need, Need::Own(_));
             // Rule 2: the task would start empty beside a backup that was restored a moment ago.
-            if !matches!(need, Need::Own(_))
-                && let Some(copy) = self.unlisted_copy(source, slot)
-            {
-                return Err(Wait::Unlisted(copy));
+            if !matches!(need, Need::Own(_)) {
+                if let Some(copy) = self.unlisted_copy(source, slot) {
+                    return Err(Wait::Unlisted(copy));
+                }
+                if let Some(copy) = self.unsurveyed_copy(source, slot) {
+                    return Err(Wait::Unsurveyed(copy));
+                }
             }
             let (nodes, choices) = match need {
                 Need::Waits(wait) => return Err(wait),

@@ -57,6 +57,9 @@ pub(crate) struct Storage {
     pub(crate) ending: Vec<Ending>,
     /// The [unlisted volumes](crate::model::volumes::announcement::Announcement::unlisted) of the nodes that have any.
     pub(crate) unlisted: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The ids of the services for whose present specs each node has [looked](crate::model::volumes::announcement::Announcement::surveyed)
+    /// into its empty volumes. No slot waits for a node without an entry.
+    pub(crate) surveyed: BTreeMap<NodeId, BTreeSet<String>>,
     /// The ids of services that are gone, and whose tasks may still write.
     pub(crate) removed: BTreeSet<String>,
     /// Since when this node has heard the others without a pause.
@@ -200,6 +203,8 @@ pub(crate) enum Wait {
     Folder { home: FolderHome, cause: Option<Cause> },
     /// The slot has no home, and this [unlisted](Storage::unlisted) volume may have its data.
     Unlisted(Place),
+    /// The slot has no home, and this copy was empty before the last write of its service. Its agent is looking again.
+    Unsurveyed(Place),
 }
 
 /// Why a reader does not get to the copy of its writer.

@@ -191,7 +191,7 @@ fn describe(home: &Home) -> String {
         Home::Waits(Wait::Moved((node, _))) => format!("moved from {}", letters([node])),
         Home::Waits(Wait::Unclear(copies)) => format!("unclear {}", places(copies)),
         Home::Waits(Wait::Occupied(copies)) => format!("occupied {}", places(copies)),
-        Home::Waits(Wait::Folder { .. }) => panic!("the table has no folders"),
+        Home::Waits(Wait::Folder { .. } | Wait::Unsurveyed(_)) => panic!("the table has no such facts"),
         Home::Waits(Wait::Unlisted((node, _))) => format!("unlisted {}", letters([node])),
         Home::Waits(Wait::Reader { why, .. }) => match why {
             Unread::Unplaced => "unread".to_owned(),

@@ -47,7 +47,7 @@ impl LateList {
     /// The machine has got a list. That may lack the volumes that are younger than its question.
     pub(super) fn listed(&mut self, asked: Instant, machine: &Machine) {
         self.was_overdue = self.waits_since.take().is_some_and(|since| since.elapsed() >= OVERDUE);
-        self.unlisted.retain(|name, since| *since > asked && !machine.volumes.contains_key(name));
+        self.unlisted.retain(|name, since| *since > asked && seems_empty(machine, name));
     }
 
     /// See [`Announcement::unlisted`](crate::model::volumes::announcement::Announcement::unlisted).

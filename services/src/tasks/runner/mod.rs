@@ -15,6 +15,7 @@
 //! | [`holds`] | none: it prepares and stops the tasks whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`late_list`] | whether that list is late, and which volumes it may lack |
+//! | [`fresh_looks`] | for which services the empty volumes were searched for files |
 //! | [`empty_homes`] | when empty homes are searched for files |
 //! | [`uses`] | none: it records which slots use which volumes |
 //! | [`facts`] | none: it tells the planner what only this node knows |
@@ -80,6 +81,7 @@ mod containers;
 mod decisions;
 mod empty_homes;
 mod facts;
+mod fresh_looks;
 mod holds;
 mod known_tasks;
 mod late_list;
@@ -475,6 +477,7 @@ impl Runner {
             Done::Vanished { containers } => containers::withdraw_vanished(&mut self.own, &containers).await,
             Done::ListedVolumes { asked, volumes } => self.volumes.listed(&self.own, &self.steps, asked, volumes),
             Done::Unlisted { volumes } => self.volumes.found_unlisted(volumes),
+            Done::Surveyed { services, filled } => self.volumes.surveyed(services, filled),
             Done::Opened { id } => self.own.set_open(&id),
             Done::AtHome { volume, root } => self.volumes.start_on(&volume, &root),
             Done::SawFolders { asked, seen } => self.volumes.saw_folders(&asked, &seen),

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::decisions::News;
 use super::empty_homes::EmptyHomes;
+use super::fresh_looks::{FreshLooks, Indexes};
 use super::late_list::LateList;
 use super::own_folders::{FolderRecorder, FolderSurvey};
 use super::own_tasks::OwnTasks;
@@ -27,7 +28,7 @@ use crate::model::problem::{Kind, Problem};
 use crate::model::task::State;
 use crate::model::volumes::announcement::Announcement;
 use crate::model::volumes::folders::{Interest, Seen};
-use crate::model::volumes::inventory::Inventory;
+use crate::model::volumes::inventory::{Inventory, Known};
 use crate::model::volumes::known::{Presence, pages};
 use crate::model::volumes::machine::Machine;
 use crate::model::volumes::move_seal::MoveSeal;
@@ -54,6 +55,7 @@ pub(super) struct OwnVolumes {
     versioned: Machine,
     survey: Survey,
     late_list: LateList,
+    fresh_looks: FreshLooks,
     empty_homes: EmptyHomes,
     folders: FolderSurvey,
     /// The engine has listed its volumes to this process.
@@ -134,10 +136,11 @@ impl OwnVolumes {
         let Some(me) = own.me() else { return };
         if let Some(questions) = self.survey.due(&own.access.tables.snapshot(), me, &self.machine) {
             own.access.engine.happened().take_removed_volumes().iter().for_each(|name| self.machine.remove(name));
-            let known =
-                self.machine.volumes.iter().map(|(name, volume)| (name.clone(), volume.on_disk() == OnDisk::Empty));
-            steps.list_volumes(questions, known.collect());
+            steps.list_volumes(questions, self.known());
             self.late_list.asked();
+        }
+        if let Some(services) = self.fresh_looks.due(&own.access.tables.snapshot(), me) {
+            steps.survey(services, self.known());
         }
         let homes = self.empty_homes.due(&self.machine);
         if !homes.is_empty() {
@@ -149,6 +152,19 @@ impl OwnVolumes {
             if !paths.is_empty() {
                 steps.look_at_folders(paths);
             }
+        }
+    }
+
+    fn known(&self) -> Known {
+        self.machine.volumes.iter().map(|(name, volume)| (name.clone(), volume.on_disk() == OnDisk::Empty)).collect()
+    }
+
+    /// Takes the result of a [fresh look](super::fresh_looks). Slots wait for the volumes that have got files until the next list.
+    pub(super) fn surveyed(&mut self, services: Indexes, filled: Option<BTreeSet<String>>) {
+        self.fresh_looks.looked(services);
+        if let Some(names) = filled.filter(|names| !names.is_empty()) {
+            self.found_unlisted(names);
+            self.survey.set_old();
         }
     }
 
@@ -324,14 +340,20 @@ impl OwnVolumes {
         let absent = machines.absent(|node| Presence::of(&tables.members, node));
         let warnings = removal_labels(tables, me, &absent);
         let unlisted = self.late_list.announced();
-        (Announcement { machine: self.machine.clone(), absent, ending, hearsay, unlisted }, warnings)
+        let surveyed = self.fresh_looks.surveyed.clone();
+        (Announcement { machine: self.machine.clone(), absent, ending, hearsay, unlisted, surveyed }, warnings)
     }
 
-    /// Until the first list, the announcement of the last process stays. Returns it with the present unlisted volumes, if they differ.
+    /// Until the first list, the announcement of the last process stays. Returns it with what the engine's folder has told since, if that differs.
     fn amended_announcement(&self, tables: &Tables, me: NodeId, news: News) -> Option<Told> {
         let unlisted = self.late_list.announced();
-        let last = tables.volumes.announcements.get(&me).filter(|last| last.unlisted != unlisted)?;
-        Some((Announcement { unlisted, ..last.clone() }, self.announcement(tables, me, news).1))
+        let surveyed = self.fresh_looks.surveyed.clone();
+        let last = tables
+            .volumes
+            .announcements
+            .get(&me)
+            .filter(|last| last.unlisted != unlisted || last.surveyed != surveyed)?;
+        Some((Announcement { unlisted, surveyed, ..last.clone() }, self.announcement(tables, me, news).1))
     }
 
     fn store(&mut self, tables: &Tables, cluster: ClusterId, node: NodeId) {

@@ -13,6 +13,7 @@ use gossipd::api::RegisterRequest;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::fresh_looks::Indexes;
 use super::listing::Doubts;
 use super::own_tasks::OwnTasks;
 use crate::blobs::NotArrived;
@@ -97,6 +98,8 @@ pub(super) enum Done {
     ListedVolumes { asked: Instant, volumes: Result<Inventory> },
     /// See [`Engine::unlisted_volumes`]. The list goes on.
     Unlisted { volumes: BTreeSet<String> },
+    /// The same after a write of these services. None: the agent cannot tell.
+    Surveyed { services: Indexes, filled: Option<BTreeSet<String>> },
 }
 
 /// What the start of a task has to check about its data.
@@ -351,6 +354,15 @@ impl Steps {
                     return Some(Done::ListedVolumes { asked, volumes });
                 }
             }
+        });
+    }
+
+    /// Asks the engine's folder what differs from the `known` volumes. Unlike a list, that waits for no plugin.
+    pub(super) fn survey(&self, services: Indexes, known: Known) {
+        let engine = Arc::clone(&self.access.engine);
+        self.spawn(async move {
+            let filled = timeout(FOLDER_TIMEOUT, engine.unlisted_volumes(Arc::new(known))).await.ok().flatten();
+            Some(Done::Surveyed { services, filled })
         });
     }
 

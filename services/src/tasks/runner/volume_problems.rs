@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::model::problem::Problem;
 use crate::planner::advice::{self, Advice};
 use crate::planner::clock::Clock;
-use crate::planner::homes::Storage;
 use crate::planner::homes::remarks::Remark;
+use crate::planner::homes::{Storage, Wait};
 use crate::planner::plan::{Obstacle, Service, View, obstacles, remarks};
 
 #[derive(Debug, Default)]
@@ -38,6 +38,10 @@ impl VolumeProblems {
         for (name, service) in services {
             for (slot, obstacle) in obstacles(view, &service) {
                 let (Obstacle::Home(wait), false) = (obstacle, service.is_stack_growing) else { continue };
+                // That takes one round trip.
+                if matches!(wait, Wait::Unsurveyed(_)) {
+                    continue;
+                }
                 let problem = Advice { machines, service: name, slot }.of_wait(&wait);
                 waiting.push(Problem { what: format!("task {name}.{slot} {}", problem.what), ..problem });
             }
