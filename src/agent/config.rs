@@ -911,7 +911,7 @@ mod tests {
     fn path_of_a_seed_may_contain_blanks() {
         let dir = tempfile::tempdir().unwrap();
         let existing = format!("file:{}/my  seeds", dir.path().display());
-        std::fs::write(file_of(&existing).unwrap(), "").unwrap();
+        fs::write(file_of(&existing).unwrap(), "").unwrap();
         for expected in [
             &[existing.as_str()][..],
             &["a", &existing, "b", "10.0.0.1:7946"],
