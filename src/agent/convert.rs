@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use gossipd_client::api::watch::{Cause, Change, Object, Values};
 use gossipd_client::api::{
-    Attachment, CUT_OFF_KEY, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec, ManagerStatus, Member,
-    Platform, Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, Service, SpecEntry,
+    Attachment, CHECK_LABEL, CUT_OFF_KEY, Capacity, Conflict, Degraded, Endpoint, EndpointRef, EndpointSpec,
+    ManagerStatus, Member, Platform, Port, Problem, ProblemKind, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, Service,
+    SpecEntry, check_without_login,
 };
 use gossipd_core::node;
 use gossipd_core::node::endpoints::store::{self, RecordChange};
@@ -15,7 +16,6 @@ use gossipd_core::record::spec::{SpecValue, Subject};
 use gossipd_core::record::{NodeId, NodeMeta, Role, Status, base36_encode, network as record, spec};
 use gossipd_core::wire::certificate::ca_digest;
 
-use super::endpoints::check_logins;
 use super::time::rfc3339;
 use crate::session::SnapshotItem;
 
@@ -74,7 +74,7 @@ pub(super) fn api_endpoint(name: EndpointName, endpoint: &record::Endpoint, down
 /// `bad-request` for an address that cannot be parsed.
 pub(super) fn parse_endpoint(spec: EndpointSpec) -> Result<(Option<EndpointId>, record::Endpoint), Problem> {
     let EndpointSpec { id, service, task, state, addresses, mac, ports, aliases, task_aliases, mut labels } = spec;
-    check_logins::strip(&mut labels);
+    strip_check_login(&mut labels);
     let bad = |error: NetworkError| ProblemKind::BadRequest.problem(error.to_string());
     let addresses: Result<Vec<Cidr>, _> = addresses.iter().map(|text| text.parse().map_err(bad)).collect();
     let port = |Port { protocol, published, target, mode }| PublishedPort { protocol, published, target, mode };
@@ -94,6 +94,13 @@ pub(super) fn parse_endpoint(spec: EndpointSpec) -> Result<(Option<EndpointId>, 
         labels,
     };
     Ok((id, endpoint))
+}
+
+/// Removes `user:password@` from the URL of a check. Returns whether the labels contained one.
+pub(super) fn strip_check_login(labels: &mut BTreeMap<String, String>) -> bool {
+    let Some(url) = check_without_login(labels) else { return false };
+    labels.insert(CHECK_LABEL.to_owned(), url);
+    true
 }
 
 /// Parses a MAC address.

@@ -1,27 +1,18 @@
-//! Removes `user:password@` from the URLs of checks. No check sends it, and all nodes can read an endpoint's labels.
+//! Removes `user:password@` from the check URLs of stored endpoints. No check sends it, and all nodes can read an endpoint's labels.
 //!
 //! The daemon refuses no such endpoint: the refused renewal of a lease would stop the server under `endpoint add --`.
 
-use std::collections::BTreeMap;
-
-use gossipd_client::api::{CHECK_LABEL, check_without_login};
 use gossipd_core::driver::Terms;
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointName};
 
+use crate::agent::convert::strip_check_login;
 use crate::agent::protocol_task::handle::CoreHandle;
-
-/// Returns whether the labels contained a login.
-pub(in crate::agent) fn strip(labels: &mut BTreeMap<String, String>) -> bool {
-    let Some(url) = check_without_login(labels) else { return false };
-    labels.insert(CHECK_LABEL.to_owned(), url);
-    true
-}
 
 /// This node's endpoints that contain a login, without it.
 fn stripped(node: &Node) -> Vec<(EndpointName, Endpoint)> {
     let own = node.drafted().endpoints_of(node.identity().id);
-    let without_login = |mut endpoint: Endpoint| strip(&mut endpoint.labels).then_some(endpoint);
+    let without_login = |mut endpoint: Endpoint| strip_check_login(&mut endpoint.labels).then_some(endpoint);
     own.filter_map(|(name, body)| Some((name, without_login(body.endpoint().ok()?)?))).collect()
 }
 

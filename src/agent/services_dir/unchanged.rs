@@ -8,8 +8,7 @@ use gossipd_core::node::Node;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointState, NetworkId};
 
 use super::files::Registration;
-use crate::agent::convert::parse_endpoint;
-use crate::agent::endpoints::check_logins;
+use crate::agent::convert::{parse_endpoint, strip_check_login};
 use crate::agent::endpoints::writes::keep_state;
 use crate::agent::membership::Membership;
 
@@ -49,7 +48,7 @@ fn out_of_use(node: &Node, network: NetworkId) -> BTreeMap<String, Endpoint> {
 fn defines(service: &Registration, stored: &Endpoint, own: &[Option<IpAddr>]) -> bool {
     let as_in_file = |mut endpoint: Endpoint| {
         endpoint.labels.retain(|key, _| key != FILE_LABEL && key != CHECK_FAILURE_LABEL);
-        check_logins::strip(&mut endpoint.labels);
+        strip_check_login(&mut endpoint.labels);
         endpoint.addresses.retain(|cidr| !own.iter().flatten().any(|addr| *cidr == Cidr::host(*addr)));
         Endpoint { task: None, state: EndpointState::Enabled, ..endpoint }
     };
