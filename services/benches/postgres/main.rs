@@ -7,8 +7,13 @@
 //!
 //! ```console
 //! # cargo test --workspace --bench postgres [-- moves]
+//! # cargo test --workspace --bench postgres -- matrix [EVENT...]
 //! ```
+//!
+//! The second command runs the [`matrix`] of default stack files and events.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "benchmark")]
+
+mod matrix;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -21,8 +26,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use testkit::hosts::Namespace;
-use testkit::services::cluster::{Cluster, unmet_requirement, wait_for};
+use tempfile::TempDir;
+use testkit::hosts::{Namespace, v4};
+use testkit::services::cluster::{Cluster, Host, unmet_requirement, wait_for};
 use testkit::services::engine::pack;
 use testkit::services::machines::Machine;
 
@@ -31,6 +37,7 @@ const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 /// The user of the server, which must not be root.
 const USER: u32 = 1000;
 const PORT: u16 = 15432;
+const CREATE_TABLE: &str = "create table if not exists t(i bigint primary key)";
 const UPDATES: usize = 20;
 /// Rollbacks, drains, kills of the agent, restarts of Docker, crashes and reboots: so many of each.
 const OTHERS: usize = 5;
@@ -55,37 +62,73 @@ impl Drop for Writers<'_> {
     }
 }
 
-/// A command of PostgreSQL's client on the host of the clients.
-fn psql(client: &Namespace) -> Command {
-    let [program, arguments @ ..] = client.entry();
-    let mut command = Command::new(program);
-    command.args(arguments).args(["env", "PGCONNECT_TIMEOUT=2", &format!("{PROGRAMS}/psql"), "-h", "10.130.0.1"]);
-    command.args(["-p", &PORT.to_string(), "-U", "app", "-qAt", "postgres"]).stderr(Stdio::null());
-    command
+/// PostgreSQL's client on a host, with the published port that it uses.
+struct Client<'a> {
+    namespace: &'a Namespace,
+    address: String,
+    port: u16,
+    /// Between two rows.
+    pause: Duration,
 }
 
-/// Writes one row after the other until [`Confirmed::ends`]. Begins a new connection when the last one has ended.
-fn write(client: &Namespace, number: u64, confirmed: &Confirmed) {
-    let mut row = number * 1_000_000_000;
-    while !confirmed.ends.load(Ordering::Relaxed) {
-        let mut session = psql(client).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut input, output) = (session.stdin.take().unwrap(), BufReader::new(session.stdout.take().unwrap()));
-        let mut answers = output.lines();
-        while !confirmed.ends.load(Ordering::Relaxed) {
-            row += 1;
-            if writeln!(input, "insert into t values({row}) returning i;").is_err() {
-                break;
+impl<'a> Client<'a> {
+    /// A client outside the cluster.
+    fn outside(namespace: &'a Namespace) -> Self {
+        Self { namespace, address: v4(1), port: PORT, pause: Duration::from_millis(5) }
+    }
+
+    /// One of many clients. It uses the port of its own host.
+    fn on_host(host: &'a Host, port: u16) -> Self {
+        Self { namespace: &host.namespace, address: v4(host.number), port, pause: Duration::from_millis(50) }
+    }
+
+    fn psql(&self) -> Command {
+        let [program, arguments @ ..] = self.namespace.entry();
+        // It gives up a connection to a machine that has vanished.
+        let timeouts = "connect_timeout=2 tcp_user_timeout=10000 keepalives_idle=1 keepalives_interval=1";
+        let server = format!("host={} port={} user=app dbname=postgres {timeouts}", self.address, self.port);
+        let mut command = Command::new(program);
+        command.args(arguments).args([&format!("{PROGRAMS}/psql"), "-qAt", &server]).stderr(Stdio::null());
+        command
+    }
+
+    /// The result of a statement, as soon as a server has run it.
+    fn ask(&self, statement: &str) -> String {
+        wait_for(statement, || {
+            let answer = self.psql().args(["-c", statement]).output().unwrap();
+            if answer.status.success() {
+                Ok(String::from_utf8(answer.stdout).unwrap())
+            } else {
+                Err(format!("no answer on port {}", self.port))
             }
-            let Some(Ok(answer)) = answers.next() else { break };
-            assert_eq!(answer, row.to_string());
-            confirmed.rows.lock().unwrap().insert(row);
-            confirmed.count.fetch_add(1, Ordering::Relaxed);
-            thread::sleep(Duration::from_millis(5));
+        })
+    }
+
+    /// Writes one row after the other until [`Confirmed::ends`]. Begins a new connection when the last one has ended.
+    fn write(&self, number: u64, confirmed: &Confirmed) {
+        let mut row = number * 1_000_000_000;
+        while !confirmed.ends.load(Ordering::Relaxed) {
+            let mut psql = self.psql();
+            let mut session =
+                psql.args(["-v", "ON_ERROR_STOP=1"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            let (mut input, output) = (session.stdin.take().unwrap(), BufReader::new(session.stdout.take().unwrap()));
+            let mut answers = output.lines();
+            while !confirmed.ends.load(Ordering::Relaxed) {
+                row += 1;
+                if writeln!(input, "insert into t values({row}) returning i;").is_err() {
+                    break;
+                }
+                let Some(Ok(answer)) = answers.next() else { break };
+                assert_eq!(answer, row.to_string());
+                confirmed.rows.lock().unwrap().insert(row);
+                confirmed.count.fetch_add(1, Ordering::Relaxed);
+                thread::sleep(self.pause);
+            }
+            drop(input);
+            let _ = session.kill();
+            let _ = session.wait();
+            thread::sleep(10 * self.pause);
         }
-        drop(input);
-        let _ = session.kill();
-        let _ = session.wait();
-        thread::sleep(Duration::from_millis(50));
     }
 }
 
@@ -218,25 +261,17 @@ fn move_there_and_back(machines: &mut [Machine<'_>], writers: &[Arc<Confirmed>])
 }
 
 /// Prints what happens to the rows of a server.
-fn run(dir: &Path, (name, place): (&str, Place), client: &Namespace, machines: &mut [Machine<'_>]) {
+fn run(dir: &Path, (name, place): (&str, Place), client: &Client<'_>, machines: &mut [Machine<'_>]) {
     let data = dir.join("data");
     create_service(machines, place, &data);
-    let ask = |text: &str| {
-        let answer = psql(client).args(["-c", text]).output().unwrap();
-        if answer.status.success() {
-            Ok(String::from_utf8(answer.stdout).unwrap())
-        } else {
-            Err("no answer".to_owned())
-        }
-    };
-    wait_for("the server", || ask("create table t(i bigint primary key)"));
+    client.ask(CREATE_TABLE);
 
     let writers = [(); 2].map(|()| Arc::new(Confirmed::default()));
     let begun = Instant::now();
     thread::scope(|scope| {
         let _running = Writers(&writers);
         for (number, writer) in (1..).zip(&writers) {
-            scope.spawn(move || write(client, number, writer));
+            scope.spawn(move || client.write(number, writer));
         }
         if place == Place::Moving {
             move_there_and_back(machines, &writers)
@@ -244,7 +279,7 @@ fn run(dir: &Path, (name, place): (&str, Place), client: &Namespace, machines: &
             disturb(machines, &writers, place)
         }
     });
-    let text = wait_for("all rows", || ask("select i from t"));
+    let text = client.ask("select i from t");
     let found: BTreeSet<u64> = text.lines().map(|line| line.parse().unwrap()).collect();
     let confirmed: Vec<_> = writers.iter().flat_map(|writer| writer.rows.lock().unwrap().clone()).collect();
     let lost = confirmed.iter().filter(|row| !found.contains(row)).count();
@@ -254,26 +289,51 @@ fn run(dir: &Path, (name, place): (&str, Place), client: &Namespace, machines: &
     fs::remove_dir_all(&data).unwrap();
 }
 
+/// A folder in which the server's user reaches its data.
+fn lab_dir() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    dir
+}
+
+/// The archive of an image that takes PostgreSQL from the host. As in the official image, its script `/server` gives an empty folder a
+/// new database.
+fn pack_image(dir: &Path) -> String {
+    let image = dir.join("image");
+    for folder in ["bin", "etc", "tmp", "usr", "lib", "lib64"] {
+        fs::create_dir_all(image.join(folder)).unwrap();
+    }
+    fs::set_permissions(image.join("tmp"), fs::Permissions::from_mode(0o1777)).unwrap();
+    // initdb starts its server with a shell.
+    symlink("busybox", image.join("bin/sh")).unwrap();
+    fs::write(image.join("etc/passwd"), format!("app:x:{USER}:{USER}::/:/bin/sh\n")).unwrap();
+    let server = format!(
+        "set -e; PATH=/usr/bin; chown {USER} /data; chmod 700 /data
+        as='/usr/bin/setpriv --reuid {USER} --regid {USER} --clear-groups'
+        if [ ! -e /data/PG_VERSION ]; then
+            $as {PROGRAMS}/initdb -D /data -A trust -E UTF8 --locale=C --no-sync --wal-segsize 1
+            echo host all all 0.0.0.0/0 trust >>/data/pg_hba.conf
+        fi
+        exec $as {PROGRAMS}/postgres -D /data -k /tmp -c 'listen_addresses=*'"
+    );
+    fs::write(image.join("server"), server).unwrap();
+    pack("/bin/busybox".as_ref(), &image)
+}
+
 fn main() {
     let programs = Path::new(env!("CARGO_BIN_EXE_gossipctl-service")).parent().unwrap();
     let postgres = format!("{PROGRAMS}/postgres --version");
     if let Some(reason) = unmet_requirement(programs, &["dockerd --version", "busybox true", &postgres]) {
         return println!("skipped: {reason}");
     }
-    let dir = tempfile::tempdir().unwrap();
-    // The server's user reaches its data.
-    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let mut cluster = Cluster::new(dir.path(), programs);
-    let image = dir.path().join("image");
-    for folder in ["etc", "tmp", "usr", "lib", "lib64"] {
-        fs::create_dir_all(image.join(folder)).unwrap();
+    let words: Vec<_> = std::env::args().collect();
+    if words.iter().any(|word| word == "matrix") {
+        return matrix::run(programs, &words);
     }
-    fs::set_permissions(image.join("tmp"), fs::Permissions::from_mode(0o1777)).unwrap();
-    // initdb starts its server with a shell.
-    fs::create_dir_all(image.join("bin")).unwrap();
-    symlink("busybox", image.join("bin/sh")).unwrap();
-    fs::write(image.join("etc/passwd"), format!("app:x:{USER}:{USER}::/:/bin/sh\n")).unwrap();
-    let archive = pack("/bin/busybox".as_ref(), &image);
+
+    let dir = lab_dir();
+    let mut cluster = Cluster::new(dir.path(), programs);
+    let archive = pack_image(dir.path());
     let (cluster, mut machines) = Machine::start_all(&mut cluster);
     for machine in &machines {
         machine.engine.run(&format!("import {archive} base"));
@@ -284,8 +344,8 @@ fn main() {
         ("bound to its node", Place::Bound),
         ("on a volume that moves", Place::Moving),
     ] {
-        if place.1 == Place::Moving || !std::env::args().any(|word| word == "moves") {
-            run(dir.path(), place, &cluster.client, &mut machines);
+        if place.1 == Place::Moving || !words.iter().any(|word| word == "moves") {
+            run(dir.path(), place, &Client::outside(&cluster.client), &mut machines);
         }
     }
 }
