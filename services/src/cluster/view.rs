@@ -82,6 +82,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, clock: &Clock) 
             missed_turns: BTreeSet::new(),
             has_announced,
             awaited_since_ms: (!is_down && !is_ready).then_some(now_ms),
+            restarting_since_ms: member.maintenance_s.map(|_| now_ms),
             capacity: Resources {
                 generic: generic.get(&member.id).cloned().unwrap_or_default(),
                 ..placement::capacity(member)

@@ -23,14 +23,15 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Applies the present members. Those that are down, or awaited, are so since now, unless this node knew before.
+    /// Applies the present members. Those that are down, awaited or restarting are so since now, unless this node knew before.
     pub(crate) fn update(&mut self, now_ms: u64, members: impl IntoIterator<Item = (NodeId, Node)>) {
         let node = |(id, node): (NodeId, Node)| {
             let since =
                 |of: fn(&Node) -> Option<u64>| of(&node).map(|now| self.all.get(&id).and_then(of).unwrap_or(now));
             let (down_since_ms, awaited_since_ms) =
                 (since(|node| node.down_since_ms), since(|node| node.awaited_since_ms));
-            (id, Node { down_since_ms, awaited_since_ms, ..node })
+            let restarting_since_ms = since(|node| node.restarting_since_ms);
+            (id, Node { down_since_ms, awaited_since_ms, restarting_since_ms, ..node })
         };
         let all: BTreeMap<_, _> = members.into_iter().map(node).collect();
         let states = |nodes: &BTreeMap<NodeId, Node>| -> Vec<_> {

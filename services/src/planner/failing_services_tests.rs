@@ -70,6 +70,7 @@ impl Month {
             missed_turns: [].into(),
             is_shutting_down: false,
             awaited_since_ms: None,
+            restarting_since_ms: None,
             capacity: Resources::default(),
             agent: AGENT_NUMBER,
         };

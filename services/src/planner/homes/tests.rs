@@ -87,6 +87,7 @@ impl Facts {
             missed_turns: BTreeSet::new(),
             has_announced: true,
             awaited_since_ms: None,
+            restarting_since_ms: None,
             capacity: Resources::default(),
             agent: AGENT_NUMBER,
         };

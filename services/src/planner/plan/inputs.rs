@@ -269,6 +269,8 @@ pub(crate) struct Node {
     pub(crate) has_announced: bool,
     /// Since when it is up, but lacks one of these two.
     pub(crate) awaited_since_ms: Option<u64>,
+    /// Since when its gossipd has announced a restart. Its agent has had no contact since.
+    pub(crate) restarting_since_ms: Option<u64>,
     /// What its machine has.
     pub(crate) capacity: Resources,
     /// The number of its agent's rules.

@@ -58,7 +58,10 @@ pub(crate) fn kept_apart(view: View<'_>, service: &Service) -> Vec<(Place, Strin
 pub(crate) fn hold_ms(node: Option<&Node>, data: &Data, silence_ms: Option<u64>) -> u64 {
     let is_stopping = node.is_some_and(|node| node.is_shutting_down);
     let stop_ms = if is_stopping && !data.is_none() { data.grace_s.saturating_mul(1_000) } else { 0 };
-    EXCLUSIVE_GRACE_MS.saturating_add(stop_ms).max(silence_ms.unwrap_or(0)).max(data.fenced_within_ms())
+    // A node that has announced a restart is down only after its `restart_grace`, so that time has passed for its fence, too.
+    let announced_ms = node.and_then(|node| node.down_since_ms?.checked_sub(node.restarting_since_ms?));
+    let fence_ms = data.fenced_within_ms().saturating_sub(announced_ms.unwrap_or(0));
+    EXCLUSIVE_GRACE_MS.saturating_add(stop_ms).max(silence_ms.unwrap_or(0)).max(fence_ms)
 }
 
 impl View<'_> {

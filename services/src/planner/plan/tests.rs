@@ -23,6 +23,7 @@ fn node(availability: Availability, is_worker: bool) -> Node {
         missed_turns: [].into(),
         is_shutting_down: false,
         awaited_since_ms: None,
+        restarting_since_ms: None,
         capacity: Resources::default(),
         agent: 2,
     }
@@ -261,4 +262,15 @@ fn update_of_a_global_service_does_not_wait_for_nodes_that_get_no_task() {
     assert_eq!(with(node(Availability::Active, false)), update, "it has no engine");
     assert_eq!(with(node(Availability::Pause, true)), update, "it is paused");
     assert_eq!(with(node(Availability::Active, true)), [], "its task is next");
+}
+
+#[test]
+fn wait_for_a_fenced_writer_counts_from_the_announcement_of_a_restart() {
+    for (grace_s, restarting_since_ms, expected_ms) in
+        [(10, None, 25_000), (60, None, 75_000), (60, Some(20_000), 65_000), (1, Some(20_000), 15_000)]
+    {
+        let node = Node { down_since_ms: Some(30_000), restarting_since_ms, ..node(Availability::Active, true) };
+        let data = Data { folders: vec!["/srv".to_owned()], grace_s, fence_s: Some(12), ..Data::default() };
+        assert_eq!(hold_ms(Some(&node), &data, None), expected_ms);
+    }
 }
