@@ -39,14 +39,18 @@ fn tables_of_released_versions_are_the_same() {
             let new = run(Command::new(AGENT).arg("--socket").arg(daemon.path()).args(command.split(' ')));
             // Before 0.3.0, names led to the tasks, whatever mode was shown. And the index of a version had another value, which
             // JavaScript did not read exactly.
-            let (old, changing) = if is_before(&version, "0.3.0") {
-                (old.replace(r#""Mode": "vip""#, r#""Mode": "dnsrr""#), &["Index"][..])
+            let (old, mut changing) = if is_before(&version, "0.3.0") {
+                (old.replace(r#""Mode": "vip""#, r#""Mode": "dnsrr""#), vec!["Index"])
             } else {
-                (old.to_owned(), &[][..])
+                (old.to_owned(), Vec::new())
             };
+            if is_before(&version, "0.11.0") {
+                // They showed a computed order, which clients then stored.
+                changing.push("Order");
+            }
             match serde_json::from_str::<Value>(&old) {
                 Ok(old) => {
-                    assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), changing), [""; 0], "{command}")
+                    assert_eq!(lost(&old, &serde_json::from_str(&new).unwrap(), &changing), [""; 0], "{command}")
                 }
                 Err(_) => assert_eq!(new.trim_end(), old.trim_end(), "{command}"),
             }
