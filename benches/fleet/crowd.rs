@@ -158,6 +158,7 @@ impl Crowd {
                 credential: Credential::new(&certificate, key.der()).unwrap(),
                 specs: Vec::new(),
                 collected: Vec::new(),
+                proofs: Vec::new(),
                 tables: Vec::new(),
                 seed: random().unwrap(),
                 contacts: Vec::new(),

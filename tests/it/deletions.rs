@@ -1,10 +1,11 @@
-//! Deleted registers and labels, when an old disk returns after the other machines were replaced.
+//! Deleted registers and labels, when an old disk returns after the other machines were replaced, or a manager is restored from a backup.
 
 use std::fs;
 use std::path::Path;
 
 use gossipd::record::Status;
 
+use crate::backup::{has_no_tar, restore};
 use crate::ca::wait_has_ca_key;
 use crate::harness::{
     Node, present_programs, wait_all_ready, wait_for, wait_for_status, wait_not_listed, with_fixed_port,
@@ -146,4 +147,35 @@ fn collected_deletions_hold_on_a_new_manager_after_its_restart() {
     second.kill_and_restart();
     bring_back(&mut away, &second);
     wait_deleted(&[&away, &second], &away);
+}
+
+#[test]
+fn only_manager_that_is_restored_has_the_later_deletions_when_it_has_joined() {
+    if has_no_tar() {
+        return;
+    }
+    let mut manager = started("manager", present_programs(), "");
+    manager.init();
+    let mut worker = joined("worker", present_programs(), &manager, "worker");
+    let file = manager.dir().join("backup.tar");
+    manager.ctl(&["register", "set", "old", "on", "--wait"]).ok();
+    manager.ctl(&["node", "update", "--wait", "--label-add", "old=on", &worker.id()]).ok();
+    manager.ctl(&["backup", file.to_str().unwrap()]).ok();
+    manager.ctl(&["node", "update", "--label-rm", "old", &worker.id()]).ok();
+    manager.ctl(&["register", "rm", "old"]).ok();
+    manager.ctl(&["register", "set", "later", "1"]).ok();
+    wait_for_entries(&worker, "later", 1);
+    wait_for_entries(&worker, "old", 0);
+    manager.kill();
+    worker.terminate_and_restart();
+
+    restore(&file, &manager);
+    manager.start();
+    wait_for("complete lists", || {
+        let own = manager.get("/v1/self");
+        if own.json()["cluster"]["joined"] == true { Ok(()) } else { Err(own.body) }
+    });
+    // The services agent starts tasks from now on, so a later deletion would be too late.
+    assert_eq!(manager.get("/v1/registers/old").status, 404);
+    assert!(manager.member(&worker.id()).unwrap().labels.is_empty());
 }

@@ -162,6 +162,7 @@ impl World {
                     self.oracle.specs.note_stored(holder, spec);
                 }
                 InSlot::Deleted(at) => self.host_mut(host).delete_spec(*slot, Some(*at)),
+                InSlot::Proven(at, proof) => self.host_mut(host).store_proof(*slot, *at, Arc::clone(proof)),
                 InSlot::Nothing => self.host_mut(host).delete_spec(*slot, None),
             }
         }

@@ -507,6 +507,7 @@ mod tests {
                 credential: issuer.credential(id(n), Role::Worker, Hlc::default()),
                 specs: Vec::new(),
                 collected: Vec::new(),
+                proofs: Vec::new(),
                 tables: Vec::new(),
                 seed: [u8::try_from(n).unwrap(); 32],
                 contacts: vec![host::address(0), host::address(1)],

@@ -257,6 +257,8 @@ struct Disk {
     specs: BTreeMap<u64, Arc<SignedSpec>>,
     /// Times of deletions that all members had, by slot.
     collected: BTreeMap<u64, Hlc>,
+    /// Their signed form.
+    proofs: BTreeMap<u64, Arc<SignedSpec>>,
     tables: PersistedTables,
     leases: BTreeMap<OwnEndpoint, Duration>,
     /// Addresses of other members.
@@ -503,6 +505,7 @@ impl Host {
 
     pub(super) fn store_spec(&mut self, slot: u64, spec: Arc<SignedSpec>) {
         self.disk.collected.remove(&slot);
+        self.disk.proofs.remove(&slot);
         self.disk.specs.insert(slot, spec);
     }
 
@@ -521,10 +524,16 @@ impl Host {
 
     pub(super) fn delete_spec(&mut self, slot: u64, deleted_at: Option<Hlc>) {
         self.disk.specs.remove(&slot);
+        self.disk.proofs.remove(&slot);
         match deleted_at {
             Some(at) => self.disk.collected.insert(slot, at),
             None => self.disk.collected.remove(&slot),
         };
+    }
+
+    pub(super) fn store_proof(&mut self, slot: u64, deleted_at: Hlc, proof: Arc<SignedSpec>) {
+        self.delete_spec(slot, Some(deleted_at));
+        self.disk.proofs.insert(slot, proof);
     }
 
     pub(super) fn store_lease(&mut self, endpoint: OwnEndpoint, grace: Option<Duration>) {
@@ -715,6 +724,7 @@ impl Host {
                 .map(|spec| LoadedSpec { signed: (**spec).clone(), is_verified: true })
                 .collect(),
             collected: self.disk.collected.iter().map(|(slot, at)| (*slot, *at)).collect(),
+            proofs: self.disk.proofs.values().map(|proof| (**proof).clone()).collect(),
             tables: self.disk.tables.tables(),
             seed: cluster.rng().node_seed(id, self.process),
             contacts: self.contacts.iter().chain(&self.disk.contacts).copied().collect(),

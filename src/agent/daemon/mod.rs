@@ -33,6 +33,7 @@ use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, Sto
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
 use gossipd_core::record::{ClusterId, NodeId, Role, Status, mistyped};
+use gossipd_core::wire::signed_spec::SignedSpec;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -106,6 +107,7 @@ struct StartState {
     seed: [u8; 32],
     specs: Vec<LoadedSpec>,
     collected: Vec<(u64, Hlc)>,
+    proofs: Vec<SignedSpec>,
     tables: Vec<StoredTable>,
     leases: BTreeMap<OwnEndpoint, Duration>,
     /// What local programs have attached to this node.
@@ -134,6 +136,7 @@ impl StartState {
             seed: random()?,
             specs: database.specs()?,
             collected: database.collected()?,
+            proofs: database.proofs()?,
             tables: database.tables()?,
             leases,
             metadata: dir.metadata(),
@@ -605,7 +608,8 @@ impl Daemon {
         start: StartState,
         waits_for_seeds: bool,
     ) -> Driver<Channels> {
-        let StartState { clock, generation, seed, specs, collected, tables, leases, metadata, members, .. } = start;
+        let StartState { clock, generation, seed, specs, collected, proofs, tables, leases, metadata, members, .. } =
+            start;
         let machine = Machine {
             boot: boot_id().map(|id| Boot { id: id.to_owned(), is_new: self.state.read().has_rebooted() }),
             leases,
@@ -622,6 +626,7 @@ impl Daemon {
             credential: trust.credential(),
             specs,
             collected,
+            proofs,
             tables,
             seed,
             contacts,

@@ -107,6 +107,7 @@ fn writes(Batch { specs, own_specs, deltas, leases }: Batch) -> Vec<DatabaseWrit
         let bytes = match new {
             InSlot::Entry(spec) => InSlot::Entry(spec.to_bytes()),
             InSlot::Deleted(at) => InSlot::Deleted(at),
+            InSlot::Proven(at, proof) => InSlot::Proven(at, proof.to_bytes()),
             InSlot::Nothing => InSlot::Nothing,
         };
         slots.insert(slot, bytes);

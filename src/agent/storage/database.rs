@@ -51,6 +51,8 @@ const SPECS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("specs");
 const SPEC_MACS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("spec_macs");
 /// Times of deletions that all members had ([`Hlc::bits`]), by slot. These slots have no entry.
 const COLLECTED: TableDefinition<'_, u64, u64> = TableDefinition::new("collected_deletions");
+/// The signed form of the latest of these deletions, by slot. 0.10.0 does not know this table, so a row may be outdated after a downgrade.
+const PROOFS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("deletion_proofs");
 /// The version history of each own table, by scope.
 const HISTORIES: TableDefinition<'_, ScopeKey, &[u8]> = TableDefinition::new("histories");
 /// The records of own tables.
@@ -201,6 +203,20 @@ impl Database {
         })
     }
 
+    /// The signed form of collected deletions. Unreadable ones are skipped.
+    ///
+    /// # Errors
+    /// [`StateError`].
+    pub(crate) fn proofs(&self) -> Result<Vec<SignedSpec>, StateError> {
+        self.with("read", |database| {
+            let mut out = Vec::new();
+            for entry in database.begin_read()?.open_table(PROOFS)?.iter()? {
+                out.extend(SignedSpec::from_bytes(entry?.1.value()).ok());
+            }
+            Ok(out)
+        })
+    }
+
     /// Whether this node has stored the entry in the slot.
     fn is_own(&self, slot: u64, entry: &[u8], mac: &[u8]) -> bool {
         let text = [&slot.to_be_bytes(), entry].concat();
@@ -221,8 +237,13 @@ impl Database {
             macs.remove(slot)?;
         }
         match new {
-            InSlot::Deleted(at) => collected.insert(slot, at.bits())?,
+            InSlot::Deleted(at) | InSlot::Proven(at, _) => collected.insert(slot, at.bits())?,
             InSlot::Entry(_) | InSlot::Nothing => collected.remove(slot)?,
+        };
+        let mut proofs = transaction.open_table(PROOFS)?;
+        match new {
+            InSlot::Proven(_, proof) => proofs.insert(slot, proof.as_slice())?,
+            InSlot::Entry(_) | InSlot::Deleted(_) | InSlot::Nothing => proofs.remove(slot)?,
         };
         Ok(())
     }
@@ -406,6 +427,7 @@ fn create_tables(transaction: &WriteTransaction) -> Result<(), redb::Error> {
     transaction.open_table(SPECS)?;
     transaction.open_table(SPEC_MACS)?;
     transaction.open_table(COLLECTED)?;
+    transaction.open_table(PROOFS)?;
     transaction.open_table(HISTORIES)?;
     transaction.open_table(RECORDS)?;
     transaction.open_table(LEASES)?;
@@ -424,7 +446,7 @@ fn prepare(database: &redb::Database) -> Result<u64, redb::Error> {
     };
     drop(read);
     let (specs, tables) = ([SPECS.name(), SPEC_MACS.name(), COLLECTED.name()], [HISTORIES.name(), RECORDS.name()]);
-    let mut tables = [META.name(), LEASES.name()].into_iter().chain(specs).chain(tables);
+    let mut tables = [META.name(), LEASES.name(), PROOFS.name()].into_iter().chain(specs).chain(tables);
     if format == FORMAT && !tables.all(has) {
         let write = database.begin_write()?;
         create_tables(&write)?;
@@ -497,6 +519,11 @@ mod tests {
         let store = open(dir.path()).unwrap();
         let own = |n| LoadedSpec { signed: signed(n), is_verified: true };
         assert_eq!(store.specs().unwrap(), [own(4), own(3)]);
+        let at = Hlc::from_ms(1);
+        let proven = |slot, n| DatabaseWrite::Spec(slot, InSlot::Proven(at, signed(n).to_bytes()));
+        store.write(&[proven(1, 5), proven(2, 6), proven(3, 7)]).unwrap();
+        store.write(&[DatabaseWrite::Spec(2, InSlot::Deleted(at)), write(3, 8)]).unwrap();
+        assert_eq!((store.proofs().unwrap(), store.collected().unwrap()), (vec![signed(5)], vec![(1, at), (2, at)]));
         store.clear().unwrap();
         assert!(store.specs().unwrap().is_empty());
     }

@@ -119,6 +119,7 @@ impl Cluster {
             credential: self.credential(n),
             specs,
             collected: Vec::new(),
+            proofs: Vec::new(),
             tables: Vec::new(),
             seed: [n; 32],
             contacts,

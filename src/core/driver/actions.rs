@@ -120,6 +120,8 @@ pub enum InSlot<T> {
     Entry(T),
     /// Only the time of a deletion.
     Deleted(Hlc),
+    /// The time of a deletion, and the signed deletion as its proof.
+    Proven(Hlc, T),
     /// Nothing.
     Nothing,
 }

@@ -278,8 +278,13 @@ impl<R: Requesters> Driver<R> {
                 self.steps.push_front(Step::Command(Command::SpecStored { slot, spec }));
             }
             Effect::StoreSpec { slot, spec } => self.queue.store_spec(now.mono, slot, InSlot::Entry(spec)),
-            Effect::DeleteSpec { slot, deleted_at } => {
-                self.queue.store_spec(now.mono, slot, deleted_at.map_or(InSlot::Nothing, InSlot::Deleted));
+            Effect::DeleteSpec { slot, deleted_at, proof } => {
+                let new = match (deleted_at, proof) {
+                    (Some(at), Some(proof)) => InSlot::Proven(at, proof),
+                    (Some(at), None) => InSlot::Deleted(at),
+                    (None, _) => InSlot::Nothing,
+                };
+                self.queue.store_spec(now.mono, slot, new);
             }
             Effect::StoreDelta { delta, history } => self.queue.store_delta(delta, history),
             Effect::Event(Event::Health(health)) => {

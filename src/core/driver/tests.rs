@@ -57,6 +57,7 @@ fn start(now: Now, tables: &PersistedTables, leases: BTreeMap<OwnEndpoint, Durat
         credential: fixture::credential(cluster(), ME, Role::Worker, now.unix_ms),
         specs: Vec::new(),
         collected: Vec::new(),
+        proofs: Vec::new(),
         tables: tables.tables(),
         seed: [1; 32],
         contacts: Vec::new(),

@@ -38,6 +38,8 @@ pub struct Start {
     pub specs: Vec<LoadedSpec>,
     /// The stored times of deletions, by the hashes of their slots ([`Effect::DeleteSpec`]).
     pub collected: Vec<(u64, Hlc)>,
+    /// The signed deletions that were stored with these times.
+    pub proofs: Vec<SignedSpec>,
     /// The stored tables of this node ([`Effect::StoreDelta`]), the table of attachments first.
     pub tables: Vec<StoredTable>,
     /// Seed of the random numbers: 32 random bytes of the operating system, new at each start.
@@ -115,6 +117,8 @@ pub enum Effect {
         slot: u64,
         /// Store this time in its place, for [`Start::collected`]. `None`: delete the time, too.
         deleted_at: Option<Hlc>,
+        /// Store this signed deletion with the time, for [`Start::proofs`]. `None`: delete the one that is stored.
+        proof: Option<Arc<SignedSpec>>,
     },
     /// Store a delta of one of this node's tables, then report it with [`Command::DeltaStored`]. Until then it is not
     /// broadcast. Deltas have to be stored and reported in order. A snapshot ([`Delta::is_snapshot`]) replaces the

@@ -201,7 +201,7 @@ impl Node {
             own_cas,
         };
         node.endpoints.follow_mutant(&node.core.config);
-        node.load_specs(start.specs, start.collected);
+        node.load_specs(start.specs, start.collected, start.proofs);
         node.continue_rotation(now);
         if own_cas.1 != 0 {
             // The disk may lack the step that the reserve belongs to.

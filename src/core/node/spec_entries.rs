@@ -23,8 +23,8 @@ const HANDLED_AT_ONCE: usize = 12;
 
 impl Node {
     /// Loads the entries of the last process from the disk. Listeners are not told.
-    pub(super) fn load_specs(&mut self, stored: Vec<LoadedSpec>, collected: Vec<(u64, Hlc)>) {
-        for node in self.spec.load(&mut self.core, stored, collected) {
+    pub(super) fn load_specs(&mut self, stored: Vec<LoadedSpec>, collected: Vec<(u64, Hlc)>, proofs: Vec<SignedSpec>) {
+        for node in self.spec.load(&mut self.core, stored, collected, proofs) {
             self.members.set_spec(node, self.spec.node_spec(node));
         }
         // The last process ended before it had deleted its membership, or an older disk was restored.
@@ -133,7 +133,8 @@ impl Node {
         if members.awaits_first_sync(core) {
             return;
         }
-        let (outcome, forgotten) = spec.collect_deletions(&members.possible_members(core, spec));
+        let others = members.possible_members(core, spec);
+        let (outcome, forgotten) = spec.collect_deletions(core, &others);
         self.specs_changed(now, outcome);
         self.forget_deletions(forgotten);
     }
@@ -149,7 +150,7 @@ impl Node {
     /// Deletes the times of collected deletions from the disk.
     fn forget_deletions(&mut self, slots: Vec<u64>) {
         for slot in slots {
-            self.core.effect(Effect::DeleteSpec { slot, deleted_at: None });
+            self.core.effect(Effect::DeleteSpec { slot, deleted_at: None, proof: None });
         }
     }
 

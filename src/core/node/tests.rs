@@ -129,6 +129,7 @@ fn start(contacts: Vec<SocketAddr>, known_members: Vec<KnownMember>) -> Start {
         credential: manager_credential(1),
         specs: Vec::new(),
         collected: Vec::new(),
+        proofs: Vec::new(),
         tables: Vec::new(),
         seed: [1; 32],
         contacts,

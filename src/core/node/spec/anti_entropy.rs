@@ -143,18 +143,21 @@ impl Spec {
         let is_wanted = |version: &&SpecVersion| {
             self.store.by_hash(version.slot).is_none_or(|held| self.is_older(&held.version(), version))
         };
-        let news = self.store.in_slots(from, to).filter(is_news).map(|held| (held.version(), &*held.signed));
-        let mut news: Vec<_> = news.take(SPECS_AT_ONCE).collect();
-        let wanted = theirs.values().filter(is_wanted).map(|version| version.slot);
+        let proofs =
+            theirs.iter().filter_map(|(slot, theirs)| Some((*slot, self.proof_against(*slot, theirs.timestamp)?)));
+        let held = self.store.in_slots(from, to).filter(is_news).map(|held| (held.version().slot, &*held.signed));
+        let mut news: BTreeMap<_, _> = held.take(SPECS_AT_ONCE).chain(proofs.take(SPECS_AT_ONCE)).collect();
+        let wanted =
+            theirs.values().filter(is_wanted).map(|version| version.slot).filter(|slot| !news.contains_key(slot));
         let wanted_max = if self.received.0.is_empty() { SPECS_AT_ONCE } else { 0 };
         let mut wanted: Vec<_> = wanted.take(wanted_max).collect();
         // Both lists end where the first of them is full.
         let last = SPECS_AT_ONCE - 1;
-        let until = news.get(last).map_or(to, |(version, _)| version.slot);
+        let until = news.keys().nth(last).copied().unwrap_or(to);
         let until = until.min(wanted.get(last).copied().unwrap_or(to));
-        news.retain(|(version, _)| version.slot <= until);
+        news.retain(|slot, _| *slot <= until);
         wanted.retain(|slot| *slot <= until);
-        Reply::SpecDifferences { specs: Batch::by_signer(news.into_iter().map(|(_, signed)| signed)), wanted, until }
+        Reply::SpecDifferences { specs: Batch::by_signer(news.into_values()), wanted, until }
     }
 
     // ---- requester -----------------------------------------------------------------------------------------------
@@ -223,9 +226,11 @@ impl Spec {
         let listed_max = listed_max.clamp(SPECS_AT_ONCE, LISTED_AT_ONCE);
         let comparison = SpecComparison { listed_max, ..comparison };
         // The peer may have values that were deleted here: the request has not listed deletions.
-        let has_deletions = self.store.deletions().next().is_some();
+        let has_deletions = self.store.deletions().next().is_some() || self.store.collected_from(0).next().is_some();
         let offered = specs.iter().filter(|_| has_deletions).filter_map(SignedSpec::slot);
-        let outdated = offered.filter(|slot| self.store.by_hash(*slot).is_some_and(StoredSpec::is_deletion));
+        let is_deleted =
+            |slot: &u64| self.store.by_hash(*slot).is_some_and(StoredSpec::is_deletion) || self.proof(*slot).is_some();
+        let outdated = offered.filter(is_deleted);
         let wanted = outdated.chain(wanted).collect();
         let reply = Some(ComparedPiece { peer, comparison, wanted, until });
         self.received.0.push_back(Message { specs, reply, is_news: true });
@@ -238,8 +243,9 @@ impl Spec {
     /// replaced, so the comparison goes back to the first of these slots.
     pub(in crate::node) fn piece_compared(&mut self, core: &mut Context, piece: &ComparedPiece) -> Option<Digest> {
         let ComparedPiece { peer, comparison, wanted, until } = piece;
-        let held = wanted.iter().filter_map(|slot| self.store.by_hash(*slot)).take(SPECS_AT_ONCE);
-        push(core, comparison.to, peer.id, Batch::by_signer(held.map(|held| &*held.signed)));
+        let signed = |slot: &u64| self.store.by_hash(*slot).map(|held| &held.signed).or_else(|| self.proof(*slot));
+        let signed = wanted.iter().filter_map(signed).take(SPECS_AT_ONCE);
+        push(core, comparison.to, peer.id, Batch::by_signer(signed.map(|signed| &**signed)));
         let next = until.checked_add(1).filter(|next| *next > comparison.from);
         let comparison = match (self.emptied.take(), next) {
             (Some(emptied), next) if next.is_none_or(|next| emptied < next) => {

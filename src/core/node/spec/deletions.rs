@@ -6,15 +6,16 @@
 //! 1. The round begins with the deletions that are stored by then.
 //! 2. It ends when all listed members have sent a digest that equals this node's. Members that are down or have left count
 //!    until they leave the list.
-//! 3. The deletions are collected: only slot and time remain, in memory and on the disk.
+//! 3. The deletions are collected: only slot and time remain, in memory and on the disk. The latest ones also keep their
+//!    signatures (`proofs`).
 //!
 //! # Values that come back
 //! A machine that was away for longer than it was listed, or that was restored from a backup, offers the deleted value
-//! again. The others still know the time of the deletion, and refuse the value. A manager among them signs the deletion
-//! again, with that time, so that the machine deletes the value, too. The old time keeps later values safe: the signer of
-//! a later value knew of the deletion, or of a later entry (`store`, Clocks). A worker passes the value on to a manager, as
-//! the machine rarely compares its entries with one in a large cluster. Nodes that join later get the deletions, too
-//! (`handover`).
+//! again. The others still know the time of the deletion, and refuse the value. They answer with the signed deletion if they
+//! still have it. Otherwise a manager among them signs it again, with that time, so that the machine deletes the value, too.
+//! The old time keeps later values safe: the signer of a later value knew of the deletion, or of a later entry (`store`, Clocks).
+//! A worker passes the value on to a manager, as the machine rarely compares its entries with one in a large cluster.
+//! Nodes that join later get the deletions, too (`handover`).
 //!
 //! Inputs: digests of members, values that were refused. Output: collected and repeated deletions.
 
@@ -85,11 +86,16 @@ fn repeated(refused: &SpecEntry, deleted_at: Hlc, signer: NodeId) -> Option<Spec
 impl Spec {
     /// Collects some deletions that all `members` have, if it is time to do so. The caller passes on what has changed.
     /// Also returns the slots of deletions that are forgotten.
-    pub(in crate::node) fn collect_deletions(&mut self, members: &[NodeId]) -> (Outcome, Vec<u64>) {
+    pub(in crate::node) fn collect_deletions(&mut self, core: &mut Context, members: &[NodeId]) -> (Outcome, Vec<u64>) {
         let mut deletions = self.collection.next(&self.store, members);
         // A collected deletion is acknowledged at once, so the disk has to have it.
         deletions.retain(|deletion| !self.unstored.contains_key(&deletion.slot));
-        self.store.collect(&deletions)
+        let held: Vec<_> = deletions.iter().filter_map(|deletion| self.store.by_hash(deletion.slot)).cloned().collect();
+        let collected = self.store.collect(&deletions);
+        for held in held {
+            self.keep_proof(core, &held.spec, held.signed);
+        }
+        collected
     }
 
     /// Sends those of these entries that are deletions.

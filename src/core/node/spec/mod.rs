@@ -15,6 +15,7 @@
 //! | `gossip` | takes its place until this node has synced |
 //! | `anti_entropy` | comparison with another node |
 //! | `deletions` | when deletions are collected |
+//! | `proofs` | the signatures of the latest collected deletions |
 //! | `handover` | how new nodes get the deletions |
 //! | `replaced` | earlier values, for entries that turn out to be void |
 //! | `ca_rotation` | trusted CAs, and signatures under a new one |
@@ -25,6 +26,7 @@ pub(in crate::node) mod ca_rotation;
 mod deletions;
 mod gossip;
 mod handover;
+pub(in crate::node) mod proofs;
 mod replaced;
 pub(in crate::node) mod store;
 
@@ -39,6 +41,7 @@ use self::broadcast::Broadcasts;
 pub(super) use self::broadcast::News;
 use self::deletions::Collection;
 use self::handover::Handover;
+use self::proofs::Proofs;
 use self::replaced::Replaced;
 use self::store::{EntryChange, Outcome, SPECS_MAX, SpecStore, StoredSpec};
 use super::cause::Cause;
@@ -171,6 +174,7 @@ pub(super) struct Spec {
     /// When the last reply to a comparison arrived that goes on.
     compared_at: Option<Instant>,
     collection: Collection,
+    proofs: Proofs,
     handover: Handover,
     /// Deleted values that have come back to this worker, by slot. A manager has to see them.
     returned: BTreeMap<u64, SignedSpec>,
@@ -194,6 +198,7 @@ impl Spec {
             received: ReceivedSpecs::default(),
             compared_at: None,
             collection: Collection::default(),
+            proofs: Proofs::default(),
             handover: Handover::default(),
             returned: BTreeMap::new(),
             broadcasts: Broadcasts::new(),
@@ -290,7 +295,7 @@ impl Spec {
         // A later entry has arrived meanwhile, and was overwritten on the disk.
         match self.store.by_hash(slot).map(|held| Arc::clone(&held.signed)) {
             Some(later) => self.store_entry(core, slot, later),
-            None => core.effect(Effect::DeleteSpec { slot, deleted_at: self.store.collected(slot) }),
+            None => self.store_empty_slot(core, slot),
         }
     }
 
@@ -427,6 +432,7 @@ impl Spec {
         core: &mut Context,
         stored: Vec<LoadedSpec>,
         collected: Vec<(u64, Hlc)>,
+        proofs: Vec<SignedSpec>,
     ) -> BTreeSet<NodeId> {
         // Which signatures count depends on the CAs, and which registers are valid on roles and removals.
         let (mut cas, mut roles, mut registers) = (Vec::new(), Vec::new(), Vec::new());
@@ -467,10 +473,11 @@ impl Spec {
         }
         // The last process has ended before it could delete them. Entries that this version cannot read or verify stay.
         for slot in void.iter().filter(|slot| self.store.in_slot(slot).is_none()) {
-            core.effect(Effect::DeleteSpec { slot: slot_hash(slot), deleted_at: None });
+            core.effect(Effect::DeleteSpec { slot: slot_hash(slot), deleted_at: None, proof: None });
         }
         self.store.load_collected(collected);
         self.follow_cas();
+        self.load_proofs(core, proofs);
         self.store.in_force().filter_map(|entry| node_of(entry.subject)).collect()
     }
 
@@ -563,7 +570,7 @@ impl Spec {
             if deleted_at.is_none() {
                 self.compare_again(hash);
             }
-            core.effect(Effect::DeleteSpec { slot: hash, deleted_at });
+            core.effect(Effect::DeleteSpec { slot: hash, deleted_at, proof: self.proof(hash).cloned() });
         }
     }
 

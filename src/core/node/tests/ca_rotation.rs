@@ -244,6 +244,7 @@ fn restarted_node_loads_resigned_entries() {
         restarted.node.load_specs(
             stored.values().map(|spec| LoadedSpec { signed: spec.clone(), is_verified }).collect(),
             Vec::new(),
+            Vec::new(),
         );
         assert_eq!(restarted.node.spec_count(), 21);
     }
@@ -259,7 +260,7 @@ fn entries_from_the_disk_count_with_a_verified_signature_only() {
         [(&signed, false, 1), (&signed, true, 1), (&forged, false, 0), (&foreign, false, 0), (&foreign, true, 0)]
     {
         let mut harness = Harness::new();
-        harness.node.load_specs(vec![LoadedSpec { signed: signed.clone(), is_verified }], Vec::new());
+        harness.node.load_specs(vec![LoadedSpec { signed: signed.clone(), is_verified }], Vec::new(), Vec::new());
         assert_eq!(harness.node.spec_count(), count, "{signed:?} {is_verified}");
         let stored_again = std::iter::from_fn(|| harness.node.poll_effect())
             .filter(|effect| matches!(effect, Effect::StoreSpec { spec, .. } if **spec == *signed));

@@ -2,6 +2,7 @@
 
 use super::spec_anti_entropy::run_anti_entropy;
 use super::*;
+use crate::node::spec::proofs::PROOFS_MAX;
 use crate::wire::signed_spec::SpecVersion;
 
 /// An entry about register `x`, signed by manager `by`.
@@ -122,4 +123,64 @@ fn comparison_sends_a_deletion_only_to_nodes_with_the_deleted_value() {
     run_anti_entropy(&mut one, &mut other);
     run_anti_entropy(&mut other, &mut one);
     assert_eq!(value(&one), None);
+}
+
+/// A manager with the disk of a backup, which has the value.
+fn restored() -> Harness {
+    let mut harness = Harness::new();
+    receive_all(&mut harness, [register(2, 1, Some("old"))]);
+    harness
+}
+
+#[test]
+fn one_comparison_with_a_worker_brings_a_collected_deletion_to_a_restored_manager() {
+    for is_manager_asking in [true, false] {
+        let (mut manager, mut worker) = (restored(), after_round(&[2]));
+        worker.node.spec.set_credential(fixture::credential(cluster(), id(1), Role::Worker, NOW.unix_ms));
+        match is_manager_asking {
+            true => run_anti_entropy(&mut manager, &mut worker),
+            false => run_anti_entropy(&mut worker, &mut manager),
+        };
+        assert_eq!(value(&manager), Some(SpecValue::Register("x".to_owned(), None)), "{is_manager_asking}");
+        assert_eq!(value(&worker), None, "listeners of the worker see nothing");
+    }
+}
+
+#[test]
+fn proof_is_loaded_at_a_start_and_counts_only_if_a_manager_has_signed_it() {
+    let genuine = register(2, 2, None);
+    let deletion = genuine.entry().unwrap();
+    let by_worker = fixture::credential(cluster(), id(2), Role::Worker, NOW.unix_ms);
+    for (proof, is_deleted) in [(SignedSpec::sign(&deletion, cluster(), &by_worker), false), (genuine, true)] {
+        let mut worker = Harness::new();
+        worker.node.spec.set_credential(by_worker.clone());
+        worker.node.load_specs(Vec::new(), vec![(proof.slot().unwrap(), deletion.timestamp.at)], vec![proof]);
+        let mut manager = restored();
+        run_anti_entropy(&mut manager, &mut worker);
+        run_anti_entropy(&mut worker, &mut manager);
+        assert_eq!(value(&manager) == Some(deletion.value.clone()), is_deleted);
+    }
+}
+
+#[test]
+fn disk_has_the_proofs_of_the_latest_deletions_only() {
+    let mut harness = Harness::new();
+    let credential = manager_credential(2);
+    let deletion = |n: usize| {
+        let value = SpecValue::Register(n.to_string(), None);
+        sign_spec(&credential, Hlc::from_ms(NOW.unix_ms + n as u64), Subject::Cluster, value)
+    };
+    // The last one is the latest entry, which is not collected.
+    receive_all(&mut harness, (0..=PROOFS_MAX + 10).map(deletion));
+    let mut has_proof = BTreeMap::new();
+    while harness.node.spec_count() > 1 {
+        harness.node.collect_deletions(NOW);
+        harness.node.spec.digest_is_equal(id(2));
+        for effect in drain(&mut harness.node) {
+            if let Effect::DeleteSpec { slot, deleted_at, proof } = effect {
+                has_proof.insert((deleted_at.unwrap(), slot), proof.is_some());
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(has_proof.into_values()), [vec![false; 10], vec![true; PROOFS_MAX]].concat());
 }

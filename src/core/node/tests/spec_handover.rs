@@ -92,9 +92,33 @@ fn worker_asks_one_manager_and_a_manager_asks_each_one_once_in_a_generation() {
 }
 
 #[test]
-fn workers_are_not_asked() {
-    let members = vec![member(identity(3), Role::Worker)];
-    assert_eq!(next_request(&mut Harness::with_members(members).node), None);
+fn manager_asks_one_worker_and_takes_only_what_a_manager_has_signed() {
+    let members = [3, 4].map(|n| member(identity(n), Role::Worker));
+    let mut node = Harness::with_members(members.to_vec()).node;
+    assert_eq!(next_request(&mut node), None, "the cluster has no entries");
+    assert!(node.handle_spec(NOW, register("later", 2, Some("1")), News::Old));
+    let by_worker = fixture::credential(cluster(), id(2), Role::Worker, NOW.unix_ms);
+    let forged = SignedSpec::sign(&register("forged", 1, None).entry().unwrap(), cluster(), &by_worker);
+    let signed = Batch::by_signer([register("signed", 1, None), forged].iter());
+    let collected = vec![(register("unsigned", 1, None).slot().unwrap(), at(1))];
+    let reply = Reply::Deletions(Deletions { signed, collected, next: None });
+    let (rpc, id, _) = next_request(&mut node).unwrap();
+    node.handle_reply(NOW, rpc, Ok((Peer { id, role: Role::Worker }, &reply.to_bytes())));
+    assert_eq!(["signed", "forged", "unsigned"].map(|name| changed_at(&node, name)), [Some(at(1)), None, None]);
+    assert_eq!(next_request(&mut node), None);
+}
+
+#[test]
+fn new_node_gets_the_proofs_of_collected_deletions() {
+    let proofs: Vec<_> = (0..300).map(|n| register(&n.to_string(), n, None)).collect();
+    let collected = proofs.iter().zip(0..).map(|(proof, n)| (proof.slot().unwrap(), at(n))).collect();
+    let mut source = Harness::new().node;
+    source.load_specs(Vec::new(), collected, proofs);
+    let mut new = with_managers(Role::Worker, &[3]);
+    fetch_all(&mut new, &mut source);
+    assert_eq!(new.spec_count(), 0, "listeners see none of them");
+    assert_eq!(new.spec.store().collected_from(0).count(), 300);
+    assert_eq!(new.spec.deletions_from(0), source.spec.deletions_from(0));
 }
 
 #[test]

@@ -154,6 +154,7 @@ impl World {
             credential: fixture::credential(cluster(), id(n), Role::Worker, EPOCH_MS),
             specs: Vec::new(),
             collected: Vec::new(),
+            proofs: Vec::new(),
             tables: self.disks[n].tables(),
             seed,
             contacts,
