@@ -435,6 +435,9 @@ impl Endpoints {
         } else if self.store.is_news(&delta) && !core.signer.is_table_signed(members, &delta) {
             Err(DeltaRefused::Forged)
         } else {
+            if returns::guard_against(core, &self.store, members, now, &delta) {
+                self.listeners.update_conflicts_of(core, &self.store, members, now, owner);
+            }
             self.store.apply(delta)
         };
         match applied {

@@ -12,6 +12,10 @@
 //! The protocol itself treats the member as what it is. An owner whose generations have gone back cannot show that it has renewed
 //! its tables. It gets the time of the hold, and no mark.
 //!
+//! # A member that has stayed ready
+//! Its records keep their traffic, as most such starts are restarts of the daemon. But a delta from before the start can arrive late, and
+//! enable an endpoint that has died since. So such a delta marks the member's records until the new tables are here.
+//!
 //! # Without a new start
 //! A member that was down behind a cut may have changed its tables there. It returns with a new generation, whose metadata has the versions
 //! of the tables that it has changed last. If this node lacks one, listeners have the member as it was until that table is here, for
@@ -30,8 +34,9 @@ use crate::node::members::member_list::MemberList;
 use crate::node::mutants::Mutant;
 use crate::node::timer_table::Alarm;
 use crate::node::{Cause, Member, Now};
+use crate::record::network::{Endpoint, EndpointName, EndpointState};
 use crate::record::{NodeId, Status, Version};
-use crate::wire::endpoint_delta::{Scope, VersionRef};
+use crate::wire::endpoint_delta::{Change, Delta, Scope, VersionRef};
 use crate::wire::signed_meta::TABLES_MAX;
 
 /// How long listeners do not learn of a return. The tables usually take one round trip.
@@ -129,6 +134,45 @@ pub(super) fn member_changed(
     }
     core.returns.insert(id, held);
     old
+}
+
+/// A delta is about to be applied. Marks the records of its owner if it is from before the owner's start, and enables an endpoint.
+/// Returns whether it has.
+pub(super) fn guard_against(
+    core: &mut Context,
+    store: &EndpointStore,
+    members: &MemberList,
+    now: Now,
+    delta: &Delta,
+) -> bool {
+    let (scope, id, version) = (delta.scope, delta.owner, delta.version());
+    let Scope::Network(network) = scope else { return false };
+    let meta = members.get(id).filter(|owner| owner.status == Status::Ready).and_then(|owner| owner.meta);
+    if meta.is_none_or(|meta| version.generation >= meta.started_generation) || core.returns.contains_key(&id) {
+        return false;
+    }
+    // The first copy of a table brings nothing back.
+    let held = store.version(scope, id);
+    if held == Version::NONE || held >= version {
+        return false;
+    }
+
+    let is_enabled =
+        |endpoint: Option<Endpoint>| endpoint.is_some_and(|endpoint| endpoint.state == EndpointState::Enabled);
+    let enables = |change: &Change| {
+        let name = EndpointName { network, owner: id, id: change.key.endpoint() };
+        is_enabled(change.body.as_ref().and_then(|body| body.endpoint().ok())) && !is_enabled(store.endpoint(name))
+    };
+    if !delta.changes.iter().any(enables) {
+        return false;
+    }
+
+    let down_since_ms = Some(now.unix_ms);
+    core.returns
+        .insert(id, Return { shown: None, down_since_ms, is_renewed: true, newer: Vec::new(), since: now.mono });
+    core.timers.set(now.mono + HOLD, Alarm::Return(id));
+    mark_down(core, store, Cause::Returned, id, (None, down_since_ms));
+    true
 }
 
 /// Tables of a member have changed, and listeners know that. Returns whether its return has ended.

@@ -102,6 +102,27 @@ fn member_whose_table_is_late_is_ready_after_a_second_and_its_endpoints_stay_mar
 }
 
 #[test]
+fn late_delta_from_before_a_quick_reboot_enables_no_endpoint() {
+    let mut world = world_with_endpoints();
+    let scope = Scope::Network(net());
+    world.set(2, 1, Some(Endpoint { state: EndpointState::Unhealthy, ..web(1) }));
+    world.run_for(1_000 * MS);
+    let since = world.node(0).endpoints().version(scope, id(2));
+    world.set(2, 1, Some(Endpoint { state: EndpointState::Enabled, ..web(1) }));
+    let late = world.node(2).endpoints().delta_since(scope, id(2), since).unwrap();
+    world.start(2);
+    let (now, request) = (world.now(), Request::PushMembers { members: vec![world.node(2).own_entry()] }.to_bytes());
+    world.node_mut(0).handle_request(now, Peer { id: id(2), role: Role::Worker }, &request).unwrap();
+    told(&mut world);
+
+    assert_eq!(apply(world.node_mut(0), now, id(1), late), Ok(true));
+    world.flush(0);
+    world.run_for(3_000 * MS);
+    let marked = ["1 unhealthy, owner down", "2 enabled, owner down", "1 enabled, owner down"];
+    assert_eq!(told(&mut world), [&marked[..], &["1 unhealthy, owner down", "1 unhealthy", "2 enabled"]].concat());
+}
+
+#[test]
 fn announced_restart_takes_no_endpoint_away() {
     let mut world = world_with_endpoints();
     world.withdrawn = None;
