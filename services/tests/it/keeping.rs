@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
@@ -257,6 +257,45 @@ fn secrets_and_registers_outlive_a_lost_disk_and_changes_of_managers() {
         }
         demotion_right_after_a_promotion_waits_for_the_data(swarm);
         without_agents_a_manager_goes_only_by_force(swarm);
+    });
+}
+
+#[test]
+fn restored_manager_starts_no_task_of_a_service_that_was_removed_after_its_backup() {
+    on_three_hosts(|cluster, engines, swarm| {
+        let first = &cluster.hosts[0];
+        cluster.hosts.iter().for_each(wait_for_agent);
+        let create = |swarm: &Swarm<'_>, name: &str, mode: &str| {
+            let options = format!("--mode {mode} --constraint node.hostname==swarm1 --stop-signal KILL");
+            swarm.docker(&format!("service create --detach --name {name} {options} small sleep 1000"));
+            wait_for_replicas(swarm, name, "1/1");
+        };
+        create(&swarm[0], "removed-one", "replicated");
+        create(&swarm[0], "removed-each", "global");
+        swarm[0].docker("secret create pw /etc/hostname");
+        wait_for("a complete backup", || back_up(first, "all.tar").map_or(Ok(()), Err));
+        swarm[0].docker("service rm removed-one removed-each");
+        create(&swarm[0], "kept", "replicated");
+        for worker in &cluster.hosts[1..] {
+            wait_for("the collection of the deletions", || {
+                let specs = http(worker.socket().as_ref(), "GET", "/v1/specs", "").unwrap().body;
+                let listed: Value = serde_json::from_str(&specs).unwrap();
+                let is_deletion = |spec: &Value| spec["field"] == "register" && spec["value"].is_null();
+                if listed["specs"].as_array().unwrap().iter().any(is_deletion) { Err(specs) } else { Ok(()) }
+            });
+        }
+
+        let now = || humantime::format_rfc3339_nanos(SystemTime::now());
+        let since = now();
+        let _daemon = restore(&mut swarm[0], first.daemon.as_ref().unwrap(), "");
+        create(&swarm[0], "later", "replicated");
+        let events = format!(
+            "events --since {since} --until {} --filter type=container --filter event=create --filter event=start",
+            now()
+        );
+        let started = engines[0].run(&events);
+        assert!(started.contains("later") && !started.contains("removed-"), "{started}");
+        assert!(!swarm[0].docker("service ls").contains("removed-"));
     });
 }
 
