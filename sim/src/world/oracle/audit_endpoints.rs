@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::node::Node;
-use gossipd::record::{Status, Version};
+use gossipd::node::endpoints::store::Conflict;
+use gossipd::record::{NodeId, Version};
 use gossipd::session::DownNodes;
 use gossipd::wire::endpoint_delta::Scope;
 
@@ -88,13 +89,14 @@ impl World {
             |owner: u32| endpoints.is_ambiguous(owner) && self.running().any(|host| self.owner(host) == owner);
         let shown = shown.filter(|lost| !self.excuse(Excuse::Cloned, lost.stays_down && has_copy(lost.owner))).count();
         self.checks.lost_tables(shown, endpoints.lost_us().len());
-        self.check_address_conflicts(hosts);
+        for network in [write_workload::NETWORK, write_workload::CONTESTED] {
+            self.check_address_conflicts(hosts, network);
+        }
         self.check_digests(1, usize::MAX);
     }
 
     /// Nodes with equal tables report equal address conflicts.
-    fn check_address_conflicts(&mut self, hosts: &[HostId]) {
-        let network = write_workload::NETWORK;
+    fn check_address_conflicts(&mut self, hosts: &[HostId], network: u8) {
         let conflicts = |node: &Node| {
             let down_nodes = DownNodes::at(node);
             let is_down = |id| down_nodes.since(id).is_some();
@@ -103,16 +105,33 @@ impl World {
         let attached = hosts.iter().filter(|host| self.oracle.endpoints.is_attached(self.owner(**host), network));
         let all: Vec<_> = attached.filter_map(|host| Some((*host, conflicts(self.node(*host)?)))).collect();
         let Some((first, expected)) = all.first() else { return };
-        // Nodes may have different records of owners that are down.
-        let has_had_down = self.oracle.observations.changes().iter().any(|change| change.new == Some(Status::Down));
         for (host, found) in all.iter().skip(1) {
+            let mut odd =
+                expected.iter().chain(found).filter(|conflict| expected.contains(conflict) != found.contains(conflict));
+            // Nothing makes two nodes agree about an owner that no longer answers.
+            let is_disputed = |owner: NodeId| {
+                let is_running = hosts.iter().any(|host| self.is_running(*host) && self.node_id(*host) == owner);
+                !is_running && self.last_records(*first, owner, network) != self.last_records(*host, owner, network)
+            };
+            let has_disputed_owner = |odd: &Conflict| {
+                let at_address = expected.iter().chain(found).filter(|conflict| conflict.addr == odd.addr);
+                at_address.flat_map(|conflict| &conflict.endpoints).any(|(owner, _)| is_disputed(*owner))
+            };
             let holds = expected == found
                 || self.excuses([
                     (Excuse::Cloned, self.oracle.endpoints.has_ambiguous()),
-                    (Excuse::ConflictsAfterDown, has_had_down),
+                    (Excuse::ConflictsAfterDown, odd.clone().next().is_some() && odd.all(has_disputed_owner)),
                 ]);
             self.checks.conflicts_agree([*first, *host], holds);
         }
+    }
+
+    /// The versions that `observer` has of an owner's attachments and of its table in a network, and whether it shows the owner as down.
+    fn last_records(&self, observer: HostId, owner: NodeId, network: u8) -> Option<([Version; 2], bool)> {
+        let node = self.node(observer)?;
+        let versions =
+            [ATTACHMENTS, network].map(|scope| node.endpoints().version(write_workload::scope(scope), owner));
+        Some((versions, node.owner_down_since_ms(owner).is_some()))
     }
 
     // ---- one node ------------------------------------------------------------------------------------------------
