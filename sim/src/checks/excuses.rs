@@ -59,14 +59,14 @@ excuses! {
     MemberFoundLate "member_found_late": "New nodes are joined among themselves, and lack the endpoints of a member that they find later.",
     AwaitedTables "awaited_tables": "A member that has returned is ready, and gets no traffic until its new endpoints have arrived.",
     LostTablesOnFullDisk "lost_tables_on_full_disk": "Nodes keep the former endpoints of a member that has lost its tables, while its disk takes no write.",
-    ConflictsAfterDown "conflicts_after_down": "Two nodes report different address conflicts after some node was down.",
+    ConflictsAfterDown "conflicts_after_down": "Two nodes report different address conflicts, because they have different last records of an owner that is down.",
 
     // Spec entries and CA rotations
     VoidEntry "void_entry": "A change is missing or undone, because its signer had been demoted, or its node was removed.",
     HiddenByVoidEntry "hidden_by_void_entry": "A member has confirmed `--wait` and lacks the change, because a later change that turned out to be void had replaced it.",
     OnceDemoted "once_demoted": "A manager refuses a change after a demotion that is void or was taken back.",
     EntryLostWithDisks "entry_lost_with_disks": "Another change than the latest is in force, in a run in which a change was lost with all disks that had it.",
-    DisputedDeletion "disputed_deletion": "Some nodes keep a value that other nodes refuse: no manager remembers its deletion, or both have the same timestamp.",
+    DisputedDeletion "disputed_deletion": "Some nodes keep a value that other nodes refuse, because the value and its deletion have the same timestamp.",
     ValueDuringSync "value_during_sync": "A node that has just joined shows a deleted value for a moment, which a third node has given it.",
     UnprovenEntry "unproven_entry": "An entry does not spread or is not loaded, because it is signed only under a CA that a rotation has ended.",
     MissedRotation "missed_rotation": "A node that has missed a CA rotation joins without the entries of its peer.",

@@ -152,7 +152,7 @@ pub enum Disk {
     NoTables,
     /// Nothing: it becomes a new node.
     Wiped,
-    /// A backup of the state that it deleted when it learned that it was removed.
+    /// Its last backup: that of a call in a hunt, or the state that it deleted when it learned that it was removed.
     Restored,
 }
 

@@ -43,6 +43,7 @@ impl World {
             CallKind::JoinAgain => self.join_again(host),
             CallKind::RenewCertificate => self.renew_key(host),
             CallKind::RotateCa => self.rotate_ca(host),
+            CallKind::Backup => self.back_up(host),
         }
     }
 

@@ -24,7 +24,7 @@ impl World {
     }
 
     /// The CAs that the node on `host` trusts, if it runs.
-    fn anchors(&self, host: HostId) -> Option<Anchors> {
+    pub(super) fn anchors(&self, host: HostId) -> Option<Anchors> {
         Anchors::new(&self.node(host)?.authorities().trusted).ok()
     }
 

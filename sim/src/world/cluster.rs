@@ -75,6 +75,11 @@ impl Cluster {
         !self.later_cas.is_empty()
     }
 
+    /// The number of the CA that was created last.
+    pub(super) const fn latest_ca(&self) -> usize {
+        self.later_cas.len()
+    }
+
     pub(super) fn number_of(&self, certificate: &[u8]) -> Option<usize> {
         (0..=self.later_cas.len()).find(|number| self.ca_numbered(*number).certificate() == certificate)
     }

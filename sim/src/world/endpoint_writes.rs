@@ -154,7 +154,9 @@ impl World {
         let is_stored = delta.changes.iter().all(|change| stored.contains(&without_health(delta.scope, change)));
         self.checks.in_force_when_stored(host, is_stored || is_end_of_lease(delta), delta);
         let follows = self.oracle.endpoints.apply(owner, delta);
-        self.checks.delta_stored(host, follows || self.oracle.members.has_gone_back(self.host(host).member()), delta);
+        let has_gone_back =
+            self.host(host).is_restored() || self.oracle.members.has_gone_back(self.host(host).member());
+        self.checks.delta_stored(host, follows || has_gone_back, delta);
         // An owner with an intact disk writes only on request, unless others seem to have a later version.
         let is_requested = self.host(host).own_writes.open > 0 || is_end_of_lease(delta);
         let is_expected = is_requested || self.host(host).may_repeat_tables();

@@ -266,6 +266,15 @@ struct Disk {
     members: Vec<KnownMember>,
 }
 
+/// A copy of a disk, with the certificates on it.
+#[derive(Debug)]
+struct Backup {
+    disk: Disk,
+    role: Role,
+    role_set_at: Hlc,
+    trust: Trust,
+}
+
 /// What a fault does to a host. A host has at most one fault of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HostFault {
@@ -319,8 +328,10 @@ pub(crate) struct Host {
     /// Configured addresses of other nodes.
     contacts: Vec<SocketAddr>,
     disk: Disk,
-    /// A copy of the disk, taken when its node learned that it was removed.
-    backup: Option<Box<Disk>>,
+    /// The last backup. One is also taken when its node learns that it was removed.
+    backup: Option<Box<Backup>>,
+    /// Its node has gone back to a backup.
+    is_restored: bool,
     /// The node has a reason to write its tables again without a request: it lost them once, it has a new key, or a lying member
     /// has claimed later versions of them.
     may_repeat_tables: bool,
@@ -365,6 +376,7 @@ impl Host {
             contacts: Vec::new(),
             disk: Disk::default(),
             backup: None,
+            is_restored: false,
             may_repeat_tables: false,
             is_removed: false,
             clock: WallClock::default(),
@@ -581,6 +593,11 @@ impl Host {
         &self.disk.members
     }
 
+    /// The addresses that its last process has stored.
+    pub(super) fn stored_contacts(&self) -> &[SocketAddr] {
+        &self.disk.contacts
+    }
+
     pub(super) fn lose_peers(&mut self) {
         (self.disk.contacts, self.disk.members) = (Vec::new(), Vec::new());
     }
@@ -592,7 +609,7 @@ impl Host {
     /// Becomes a new node with an empty disk.
     pub(super) fn wipe(&mut self, member: usize, node_id: NodeId) {
         (self.member, self.node_id) = (member, node_id);
-        (self.disk, self.backup) = (Disk::default(), None);
+        (self.disk, self.backup, self.is_restored) = (Disk::default(), None, false);
         (self.role_set_at, self.is_removed) = (Hlc::default(), false);
     }
 
@@ -608,20 +625,33 @@ impl Host {
 
     /// Deletes all state of the cluster after the removal of its node, and keeps a backup.
     pub(super) fn forget_cluster(&mut self) {
-        let generation = self.disk.generation;
-        let disk = std::mem::replace(&mut self.disk, Disk { generation, ..Disk::default() });
-        self.backup = Some(Box::new(disk));
+        self.back_up();
+        self.disk = Disk { generation: self.disk.generation, ..Disk::default() };
         self.is_removed = true;
     }
 
-    pub(super) const fn has_backup(&self) -> bool {
-        self.backup.is_some()
+    pub(super) fn back_up(&mut self) {
+        let Self { disk, role, role_set_at, trust, .. } = self;
+        let backup = Backup { disk: disk.clone(), role: *role, role_set_at: *role_set_at, trust: trust.clone() };
+        self.backup = Some(Box::new(backup));
+    }
+
+    /// The CA of the certificate in its backup; none: it has no backup.
+    pub(super) fn ca_of_backup(&self) -> Option<usize> {
+        self.backup.as_ref().map(|backup| backup.trust.in_use)
     }
 
     pub(super) fn restore_backup(&mut self) {
-        if let Some(backup) = self.backup.take() {
-            (self.disk, self.is_removed) = (*backup, false);
+        let Some(backup) = self.backup.take() else { return };
+        if !std::mem::take(&mut self.is_removed) {
+            self.lose_tables();
+            self.is_restored = true;
         }
+        Backup { disk: self.disk, role: self.role, role_set_at: self.role_set_at, trust: self.trust } = *backup;
+    }
+
+    pub(super) const fn is_restored(&self) -> bool {
+        self.is_restored
     }
 
     pub(super) const fn is_removed(&self) -> bool {

@@ -84,11 +84,6 @@ impl World {
         self.hosts.assign_address(to, addr);
     }
 
-    /// Whether the disk of `host` was copied when its node learned that it was removed.
-    pub(crate) fn has_backup(&self, host: HostId) -> bool {
-        self.host(host).has_backup()
-    }
-
     // ---- processes -----------------------------------------------------------------------------------------------
 
     /// Kills the process on `host`. The kernel continues, and refuses connections.
@@ -169,7 +164,7 @@ impl World {
                 self.forget_address(host, None);
             }
             Disk::OldGeneration => self.host_mut(host).lose_generation(),
-            Disk::Restored => self.host_mut(host).restore_backup(),
+            Disk::Restored => self.restore_backup(host),
             Disk::NoTables => self.lose_tables(host, self.oracle.specs.is_removed(self.node_id(host))),
             Disk::Wiped => {
                 self.lose_tables(host, true);

@@ -30,6 +30,7 @@
 //! Which faults happen when is decided by `scenario::plan` and `run`.
 
 mod aims;
+mod backups;
 mod boots;
 mod calls;
 mod certificates;

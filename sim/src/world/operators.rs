@@ -329,6 +329,7 @@ impl World {
         if view.specs().next().is_some() {
             self.checks.joined(host, missing.as_deref());
         }
+        self.check_deletions_at_join(host, peer);
     }
 
     /// `host` reports that all members have the specs of a request.

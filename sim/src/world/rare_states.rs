@@ -62,6 +62,7 @@ states! {
     VoidEntry "void_entry": "a late demotion makes an entry void",
     StaleEntry "stale_entry": "a node refuses an entry that a later entry has replaced",
     DeletionCollected "deletion_collected": "a deletion expires",
+    RestoredValue "restored_value": "a node is restored with a value that was deleted since its backup",
     ManagerDemoted "manager_demoted": "a manager demotes or removes another manager",
     DemotionRotates "demotion_rotates": "a CA rotation begins with that change",
     CaKeyMissing "ca_key_missing": "a manager follows a rotation without the key of the new CA",

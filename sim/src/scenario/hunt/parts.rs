@@ -149,11 +149,13 @@ pub enum CallKind {
     RenewCertificate,
     /// `gossipctl ca --rotate`.
     RotateCa,
+    /// `gossipctl backup`. A fault with the disk `restored` uses it.
+    Backup,
 }
 
 impl CallKind {
     /// A call of each kind.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Metadata { bytes: 0 },
         Self::LeaderTerm,
         Self::ServicesAgent,
@@ -165,6 +167,7 @@ impl CallKind {
         Self::JoinAgain,
         Self::RenewCertificate,
         Self::RotateCa,
+        Self::Backup,
     ];
 
     /// Its name in reports.
@@ -181,6 +184,7 @@ impl CallKind {
             Self::JoinAgain => "join-again",
             Self::RenewCertificate => "renew-certificate",
             Self::RotateCa => "rotate-ca",
+            Self::Backup => "backup",
         }
     }
 }

@@ -1,10 +1,9 @@
-//! What was deleted stays deleted, for as long as a manager has to remember it.
+//! What was deleted stays deleted, for as long as a node has to remember it.
 //!
-//! A manager is a *keeper* of a deletion if it has had the entry, or if it has started later than a keeper got it, and has
-//! then run undisturbed beside that keeper. This follows from the course of the run alone, not from what the nodes store.
+//! A node is a *keeper* of a deletion if it has had the entry. So is a manager that has started later than another manager became a
+//! keeper, and has then run undisturbed beside it. This follows from the course of the run alone, not from what the nodes store.
 //!
-//! A deletion whose keepers are all gone may be lost. If workers still remember it, they refuse the value that all other
-//! nodes have, until an operator deletes it again (docs/limits.md).
+//! A deletion whose keepers are all gone may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use std::sync::Arc;
 use gossipd::record::spec::{Hlc, SpecEntry, SpecKey, Timestamp};
 use gossipd::record::{NodeId, Role, Status};
 
+use super::specs::AcceptedSpec;
 use crate::world::World;
 use crate::world::host::HostId;
 
@@ -25,6 +25,13 @@ pub(in crate::world) struct DeletionOracle {
     keepers: BTreeMap<(Timestamp, NodeId), u64>,
     /// For how many seconds two managers have run undisturbed.
     undisturbed_s: BTreeMap<(HostId, HostId), u32>,
+}
+
+impl DeletionOracle {
+    /// A node has lost what it had stored.
+    pub(in crate::world) fn forget_keeper(&mut self, node: NodeId) {
+        self.keepers.retain(|(_, keeper), _| *keeper != node);
+    }
 }
 
 impl World {
@@ -82,11 +89,35 @@ impl World {
         }
     }
 
+    /// Whether the node on `host` has had a deletion, and still trusts the CA under which it was signed.
+    fn can_prove(&self, host: HostId, deletion: &SpecEntry) -> bool {
+        let signed = self.oracle.specs.get(deletion.timestamp).map(AcceptedSpec::signed);
+        self.oracle.specs.has_had((host, self.node_id(host)), deletion)
+            && signed
+                .zip(self.anchors(host))
+                .is_some_and(|(signed, cas)| signed.proof(&cas, deletion.timestamp.signer).is_ok())
+    }
+
+    /// The node on `host` has joined with `peer`. A services agent acts from now on, so no value of the node's disk may be one
+    /// whose deletion the peer has collected.
+    pub(in crate::world) fn check_deletions_at_join(&mut self, host: HostId, peer: HostId) {
+        for deletion in self.oracle.specs.final_deletions() {
+            let (key, started_us) = (deletion.key(), self.host(host).started_us());
+            if self.oracle.view(peer).spec(&key).is_some() || !self.can_prove(peer, &deletion) || self.is_cloned(peer) {
+                continue;
+            }
+            let loaded = self.oracle.view(host).spec(&key).filter(|shown| shown.since_us <= started_us);
+            self.checks.stays_deleted(host, loaded.map(|shown| &*shown.spec).filter(|value| !value.is_deletion()));
+        }
+    }
+
     /// After recovery, none of `hosts` has a value whose deletion one of them keeps.
     pub(in crate::world) fn check_deletions(&mut self, hosts: &[HostId]) {
         let managers: Vec<_> = self.lasting_managers().into_iter().filter(|host| hosts.contains(host)).collect();
         for deletion in self.oracle.specs.final_deletions() {
-            if managers.iter().all(|manager| self.keeper_since_us(&deletion, *manager).is_none()) {
+            let is_kept = managers.iter().any(|manager| self.keeper_since_us(&deletion, *manager).is_some())
+                || hosts.iter().any(|host| self.can_prove(*host, &deletion));
+            if !is_kept {
                 continue;
             }
             for host in hosts {
@@ -101,18 +132,16 @@ impl World {
         self.node(host)?.spec_changed_at(key)
     }
 
-    /// The keys about which `hosts` cannot agree: a worker remembers a collected deletion that no manager knows. Or a node has
-    /// collected a deletion before it could hear of a value with the same time, which wins by its signer.
+    /// The keys about which `hosts` cannot agree: a node has collected a deletion before it could hear of a value with the same time,
+    /// which wins by its signer.
     pub(in crate::world) fn disputed_keys(&self, hosts: &[HostId]) -> BTreeSet<SpecKey> {
         let is_disputed = |key: &SpecKey| {
-            let managers = hosts.iter().filter(|host| self.host(**host).role() == Role::Manager);
-            let known = managers.filter_map(|host| self.changed_at(*host, key)).max();
             let without_entry = hosts.iter().filter(|host| self.oracle.view(**host).spec(key).is_none());
             let is_tied = |at: Option<Hlc>| {
                 let mut shown = hosts.iter().filter_map(|host| self.oracle.view(*host).spec(key));
                 shown.any(|shown| !shown.spec.is_deletion() && Some(shown.spec.timestamp.at) == at)
             };
-            without_entry.map(|host| self.changed_at(*host, key)).any(|at| at > known || is_tied(at))
+            without_entry.map(|host| self.changed_at(*host, key)).any(is_tied)
         };
         let deletions =
             self.oracle.specs.all().iter().map(|accepted| accepted.spec()).filter(|spec| spec.is_deletion());

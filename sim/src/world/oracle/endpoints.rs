@@ -163,6 +163,12 @@ impl EndpointOracle {
         network == ATTACHMENTS || self.networks(owner).any(|number| number == network)
     }
 
+    /// Whether an owner has ever lost its attachment to a network.
+    pub(in crate::world) fn has_detached(&self, owner: u32, network: u8) -> bool {
+        let history = self.tables.get(&(owner, ATTACHMENTS)).and_then(|table| table.history.get(&[network; 16]));
+        history.is_some_and(|all| all.iter().any(|(_, hash)| hash.is_none()))
+    }
+
     /// Whether the record ever had this content.
     pub(in crate::world) fn was_written(&self, table: TableId, key: &RecordKey, hash: u64) -> bool {
         let history = self.tables.get(&table).and_then(|table| table.history.get(key));
@@ -396,11 +402,21 @@ impl EndpointOracle {
     // ---- lost tables ---------------------------------------------------------------------------------------------
 
     /// All tables of an owner are gone from its disk.
-    pub(in crate::world) fn lose(&mut self, lost: LostTables) {
-        let owner = lost.owner;
+    fn clear_tables_of(&mut self, owner: u32) {
         let tables: Vec<_> = self.tables.range((owner, 0)..=(owner, u8::MAX)).map(|(table, _)| *table).collect();
         tables.into_iter().for_each(|table| self.clear(table));
         self.changes += 1;
+    }
+
+    /// The same, and its next start brings the tables of a backup, which may be tables that were lost.
+    pub(in crate::world) fn await_backup(&mut self, owner: u32) {
+        self.clear_tables_of(owner);
+        self.lost.retain(|lost| lost.owner != owner);
+    }
+
+    /// The same, and no backup brings them back.
+    pub(in crate::world) fn lose(&mut self, lost: LostTables) {
+        self.clear_tables_of(lost.owner);
         let now_us = lost.at_us;
         self.lost.push(lost);
         self.end_lost(now_us);

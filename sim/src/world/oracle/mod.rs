@@ -47,7 +47,7 @@ pub(in crate::world) struct Oracle {
     pub(in crate::world) endpoints: EndpointOracle,
     pub(in crate::world) observations: Observations,
     answers: AnswerOracle,
-    deletions: DeletionOracle,
+    pub(in crate::world) deletions: DeletionOracle,
     views: Vec<ObservedNode>,
 }
 

@@ -26,7 +26,8 @@ impl World {
                 format!("{host} knows that it was removed, and still runs")
             });
         }
-        for observer in look.quiet.keys().copied() {
+        for (&observer, &quiet_us) in &look.quiet {
+            self.judge_new_specs_on_disk(observer, quiet_us);
             self.judge_shown_specs(observer);
             self.judge_rotation(look, observer);
             self.judge_removals(look, observer);

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use gossipd::node::{KnownMember, micros};
 use gossipd::record::NodeId;
 
+use super::calm::Disturbance;
 use super::deadlines::RPC_US;
 use crate::checks::{Excuse, Rule};
 use crate::report::units::span;
+use crate::scenario::plan::What;
 use crate::world::World;
 use crate::world::host::HostId;
 use crate::world::rare_states::Rare;
@@ -19,6 +21,8 @@ use crate::world::rare_states::Rare;
 pub(super) struct Starts {
     /// When each process has first listed a member that it did not get from its disk.
     met_us: BTreeMap<(HostId, u64), u64>,
+    /// When the first process of each member has started.
+    born_us: BTreeMap<usize, u64>,
     /// When a process that was joined has last stopped on each host.
     joined_until_us: BTreeMap<HostId, u64>,
     /// Until when any process of each host has listed a member as up, once it no longer does.
@@ -36,6 +40,8 @@ impl World {
 
     /// A node has started on `host`. The founder of a cluster is joined from its start, so no change of its view tells that.
     pub(super) fn note_first_view(&mut self, host: HostId) {
+        let (member, now_us) = (self.host(host).member(), self.now_us());
+        self.promises.starts.born_us.entry(member).or_insert(now_us);
         if self.host(host).driver().is_some_and(|driver| driver.view().is_joined) {
             self.promises.joined_us.insert((host, self.host(host).process()), self.now_us());
         }
@@ -104,6 +110,17 @@ impl World {
         first_us.is_some_and(|first_us| first_us + micros(self.retention()) <= self.now_us() + self.age_error_us())
     }
 
+    /// Whether the node on `other` has come into being while `host` restarted. It may have met no member that `host` remembers, so it cannot vouch.
+    fn is_newer_than_stop(&self, other: HostId, host: HostId) -> bool {
+        let Starts { born_us, stopped_us, .. } = &self.promises.starts;
+        let stops = stopped_us.range((host, 0)..=(host, u64::MAX)).map(|(_, stopped_us)| *stopped_us);
+        let since_us = stops.fold(self.host(host).started_us().saturating_sub(RPC_US / 2), u64::max);
+        // Nodes tell that by their clocks.
+        let is_clock = |fault: &Disturbance| matches!(fault.fault.what, What::Clock { .. });
+        !self.promises.calm.disturbances.iter().any(is_clock)
+            && born_us.get(&self.host(other).member()).is_some_and(|born_us| *born_us > since_us)
+    }
+
     /// A member that was up before the start gets 10 s, or a longer `restart_grace`, from the time at which this node has found any member, unless a joined member vouches.
     fn judge_patience(&mut self, host: HostId, member: usize, generation: u64) {
         // A peer may have seen it fail.
@@ -115,7 +132,8 @@ impl World {
         let started_us = self.host(host).started_us();
         let may_vouch = |other: HostId| {
             let until_us = self.promises.starts.joined_until_us.get(&other);
-            other != host && (self.is_joined(other) || until_us.is_some_and(|until_us| *until_us > met_us))
+            let has_vouched_before = until_us.is_some_and(|until_us| *until_us > met_us);
+            other != host && (self.is_joined(other) && !self.is_newer_than_stop(other, host) || has_vouched_before)
         };
         if self.hosts().any(may_vouch) {
             return;

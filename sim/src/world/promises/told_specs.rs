@@ -8,6 +8,7 @@ use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
 
+use super::LOOK_US;
 use crate::checks::{Excuse, Rule, entry_words, maybe_entry};
 use crate::world::World;
 use crate::world::host::HostId;
@@ -117,7 +118,7 @@ impl World {
     }
 
     /// Whether the disk of `host` has this entry or a later one.
-    fn is_stored(&self, host: HostId, entry: &SpecEntry) -> bool {
+    pub(in crate::world) fn is_stored(&self, host: HostId, entry: &SpecEntry) -> bool {
         let (target, slot) = (self.host(host), slot_hash(&entry.slot()));
         let stored = target.stored_spec(slot).and_then(|signed| signed.entry().ok());
         stored.is_some_and(|stored| stored.timestamp >= entry.timestamp)
@@ -163,12 +164,46 @@ impl World {
         excused.map(|shown| shown.spec.timestamp).collect()
     }
 
-    /// The disk of a node at rest has the entries that are in force.
+    /// A working disk has exactly the label or register that has come into force a moment ago. A later look could miss that: a CA rotation
+    /// stores all entries again.
+    pub(super) fn judge_new_specs_on_disk(&mut self, host: HostId, quiet_us: u64) {
+        const STORED_US: u64 = 500_000;
+        let is_working = !self.disks.is_behind(host) && !self.disks.is_troubled(host);
+        let Some(due_us) = self.now_us().checked_sub(STORED_US).filter(|due_us| is_working && quiet_us < *due_us)
+        else {
+            return;
+        };
+
+        let is_new = |shown: &&ObservedSpec| shown.since_us <= due_us && due_us < shown.since_us + LOOK_US;
+        let is_stored = |entry: &SpecEntry| {
+            let stored = self.host(host).stored_spec(slot_hash(&entry.slot())).and_then(|signed| signed.entry().ok());
+            stored.is_some_and(|stored| stored.timestamp == entry.timestamp)
+        };
+        let new = self.oracle.view(host).specs().map(|(_, shown)| shown).filter(is_new).map(|shown| &shown.spec);
+        let lost = new.filter(|entry| entry.slot().1.is_none()).find(|entry| !is_stored(entry)).cloned();
+        self.promise(Rule::Calm, lost.is_none(), |_| {
+            format!("{host} shows {}, and its working disk has another entry or none", maybe_entry(lost.as_deref()))
+        });
+    }
+
+    /// The disk of a node at rest has the entries that are in force, and none that the node has dropped: a start could put it in force again.
     pub(super) fn judge_stored_specs(&mut self, host: HostId) {
         let lost =
             self.unstored_specs(host).map(|shown| &shown.spec).find(|spec| !self.has_on_disk(host, spec)).cloned();
         self.promise(Rule::Rest, lost.is_none(), |_| {
             format!("the disk of {host} lacks {}", maybe_entry(lost.as_deref()))
+        });
+
+        let stored: Vec<_> = self.host(host).stored_specs().cloned().collect();
+        let (_, dropped) = self.node(host).map(|node| node.compare_unproven(&stored)).unwrap_or_default();
+        // A node may have collected a deletion a moment ago.
+        let is_collected =
+            |entry: &SpecEntry| entry.is_deletion() && self.changed_at(host, &entry.key()) == Some(entry.timestamp.at);
+        let kept = dropped
+            .into_iter()
+            .find(|entry| !is_collected(entry) && !self.excuse(Excuse::UnprovenEntry, self.is_unproven(host, entry)));
+        self.promise(Rule::Rest, kept.is_none(), |_| {
+            format!("the disk of {host} still has {}, which the node has dropped", maybe_entry(kept.as_ref()))
         });
     }
 

@@ -227,7 +227,11 @@ impl World {
                 let is_unapplied = first
                     .is_some_and(|(before, after)| *before < version.version && *after <= version.version)
                     && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
-                let is_held = node.endpoints().version(version.scope, version.owner) >= version.version;
+                // Programs see a table only while its owner shows as attached. An earlier detach may arrive after the acknowledgement.
+                let is_shown = table.1 == ATTACHMENTS
+                    || self.oracle.view(host).endpoints().get((table.0, ATTACHMENTS), &[table.1; 16]).is_some()
+                    || self.oracle.endpoints.has_detached(table.0, table.1);
+                let is_held = is_shown && node.endpoints().version(version.scope, version.owner) >= version.version;
                 !holds || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
             }
         }
