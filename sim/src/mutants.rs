@@ -10,6 +10,7 @@ use gossipd::node::Mutant;
 use crate::results::outcome::Outcome;
 use crate::run::run_mutant;
 use crate::scenario::catalogue;
+use crate::scenario::hunt::FULL_EVERY;
 
 /// What must detect a mutant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,10 +94,13 @@ pub struct SearchResult {
 /// The scenario does not exist.
 pub fn search(mutant: Mutant, seeds: u64) -> Result<SearchResult, String> {
     let Detector { scenario, by } = detector(mutant);
+    let is_hunt = scenario == "hunt";
     let (scenario, variant) = catalogue::find(scenario)?;
     let variant = variant.unwrap_or_else(|| scenario.default_variant());
     let mut also = BTreeSet::new();
-    for seed in 1..=seeds {
+    // Only the full runs of a hunt have all kinds of faults.
+    let step = if is_hunt { FULL_EVERY } else { 1 };
+    for seed in (1..=seeds).map(|number| number * step) {
         let outcome = run_mutant(&scenario.plan(&variant, seed)?, mutant);
         let checks = outcome.checks.iter().filter(|check| check.failed > 0).map(|check| &check.name);
         let bounds =

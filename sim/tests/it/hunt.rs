@@ -7,6 +7,7 @@ use gossip_sim::checks::EXCUSES;
 use gossip_sim::results::known_faults::KnownFaults;
 use gossip_sim::results::outcome::{Outcome, Verdict};
 use gossip_sim::scenario::catalogue;
+use gossip_sim::scenario::hunt::FULL_EVERY;
 use gossip_sim::scenario::hunt::parts::{CallKind, Moment};
 use gossip_sim::scenario::kinds::{EventClass, KINDS};
 use gossip_sim::stepped::SteppedRun;
@@ -39,9 +40,14 @@ fn sources(folder: &str) -> String {
     paths.map(|path| std::fs::read_to_string(path).unwrap()).collect()
 }
 
+/// The plan of the full run with this number.
+fn full_plan(number: u64) -> Plan {
+    catalogue::plan("hunt", number * FULL_EVERY).unwrap()
+}
+
 #[test]
 fn seeds_draw_each_kind_of_fault_and_of_call_and_each_moment() {
-    let plans: Vec<_> = (1..300).map(|seed| catalogue::plan("hunt", seed).unwrap()).collect();
+    let plans: Vec<_> = (1..300).flat_map(|seed| [full_plan(seed), catalogue::plan("hunt", seed).unwrap()]).collect();
     let drawn: BTreeSet<_> = plans.iter().flat_map(Plan::lanes).map(|lane| lane.kind).collect();
     let faults = KINDS.iter().filter(|(_, class, _)| matches!(class, EventClass::HostFault | EventClass::NetworkFault));
     let kinds = faults.map(|(kind, ..)| *kind).chain(CallKind::ALL.map(CallKind::word));
@@ -72,7 +78,7 @@ fn nodes_get_each_command_write_spec_value_and_error() {
         !(input.starts_with("Command") && DRIVER.contains(input.as_str())) && input != "SpecValue::Other"
     });
     let inputs_of = |seed| {
-        let mut run = SteppedRun::new(catalogue::plan("hunt", seed).unwrap());
+        let mut run = SteppedRun::new(full_plan(seed));
         run.run_to(u64::MAX);
         run.world().inputs_given().map(str::to_owned).collect::<Vec<_>>()
     };
@@ -103,7 +109,7 @@ fn sweep_counts_the_rare_states_and_fails_for_an_unreached_state_only_on_request
 #[test]
 #[ignore = "long"]
 fn sweep_counts_the_checks_of_each_rule_and_each_excuse() {
-    let (_, text, _) = sim(Path::new("."), &["sweep", "hunt", "--seeds", "1..5"]);
+    let (_, text, _) = sim(Path::new("."), &["sweep", "hunt", "--seeds", "8..12"]);
     // The runs and the checks in the row with this name.
     let counts = |name: &str| -> Vec<u64> {
         let row = text.lines().find(|line| line.split_whitespace().next() == Some(name)).expect(name);
@@ -118,9 +124,8 @@ fn sweep_counts_the_checks_of_each_rule_and_each_excuse() {
 
 #[test]
 #[ignore = "long"]
-fn runs_hold_a_failure_to_a_deadline_and_end_with_the_full_comparison() {
-    let outcomes: Vec<_> =
-        (1..41).into_par_iter().map(|seed| run_plan(&catalogue::plan("hunt", seed).unwrap())).collect();
+fn full_runs_hold_a_failure_to_a_deadline_and_end_with_the_full_comparison() {
+    let outcomes: Vec<_> = (1..41).into_par_iter().map(|seed| run_plan(&full_plan(seed))).collect();
     let runs = |state: &str| outcomes.iter().filter(|outcome| outcome.figures[&format!("reached_{state}")] > 0).count();
     assert_eq!(runs("failure_deadline"), 40);
     assert!(runs("last_audit") >= 38, "{}", runs("last_audit"));
@@ -133,9 +138,19 @@ fn runs_without_a_sure_witness_or_with_a_short_retention_hold_a_failure_to_a_dea
     // The witness is wiped; it has no UDP; its last peer is sick; all others move; all lose their peers;
     // the retention time ends before the deadline.
     for seed in [2_452_100, 2_451_173, 2_705_972, 2_453_164, 2_716_625, 2_453_461] {
-        let outcome = run_plan(&catalogue::plan("hunt", seed).unwrap());
+        let outcome = run_plan(&full_plan(seed));
         assert!(outcome.figures["reached_failure_deadline"] > 0, "{seed}");
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn short_runs_end_with_the_full_comparison_and_restore_deleted_values() {
+    let seeds = (1..200_u64).into_par_iter().filter(|seed| !seed.is_multiple_of(FULL_EVERY));
+    let outcomes: Vec<_> = seeds.map(|seed| run_plan(&catalogue::plan("hunt", seed).unwrap())).collect();
+    let runs = |state: &str| outcomes.iter().filter(|outcome| outcome.figures[&format!("reached_{state}")] > 0).count();
+    assert!(runs("last_audit") * 10 >= outcomes.len() * 9, "{}", runs("last_audit"));
+    assert!(runs("restored_value") >= 10, "{}", runs("restored_value"));
 }
 
 #[test]

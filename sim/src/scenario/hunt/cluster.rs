@@ -20,17 +20,27 @@ impl Draft {
             _ => 17 + self.below(4),
         };
         self.managers = 1 + self.below(self.nodes.min(3));
-        self.draw_hosts();
-        self.draw_network();
+        self.draw_hosts(25, 25);
+        self.draw_network(70);
         self.draw_constants(is_long);
         self.draw_watchers();
         self.plan.services = self.chance(50).then(ServicesPlan::default);
     }
 
-    fn draw_hosts(&mut self) {
-        let contacts = if self.chance(25) { self.nodes } else { 1 + self.below(3) }.min(self.nodes);
+    /// The rest of a short run's cluster. All its hosts start at once. Distances often make the moments longer in which a fault matters.
+    pub(super) fn draw_small_cluster(&mut self) {
+        self.draw_hosts(60, 0);
+        self.draw_network(50);
+        self.draw_constants(false);
+        self.draw_watchers();
+        self.plan.services = self.chance(25).then(ServicesPlan::default);
+    }
+
+    /// In so many percent of the runs, all hosts are contacts, and some start late.
+    fn draw_hosts(&mut self, all_contacts_percent: u32, late_percent: u32) {
+        let contacts = if self.chance(all_contacts_percent) { self.nodes } else { 1 + self.below(3) }.min(self.nodes);
         let stagger_us = self.one_of(&[0, MS, 50 * MS]);
-        let has_late_hosts = self.chance(25);
+        let has_late_hosts = self.chance(late_percent);
         for host in 0..self.nodes {
             let is_late = has_late_hosts && host >= contacts.max(2) && self.chance(50);
             let plan = HostPlan {
@@ -44,10 +54,10 @@ impl Draft {
         }
     }
 
-    fn draw_network(&mut self) {
+    fn draw_network(&mut self, one_region_percent: u32) {
         self.plan.network.loss_ppm = self.one_of(&[0, 0, 0, 0, 1_000, 10_000]);
         self.plan.costs = self.chance(80).then(Costs::default);
-        if self.nodes < 3 || self.chance(70) {
+        if self.nodes < 3 || self.chance(one_region_percent) {
             return;
         }
 

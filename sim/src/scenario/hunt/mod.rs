@@ -3,13 +3,16 @@
 //! Each seed draws its own cluster, constants, and a few kinds of faults and of work. A run with all kinds at once would hide most
 //! bugs, as each kind undoes what another kind builds up (Groce et al.: *Swarm Testing*, 2012).
 //!
-//! A run has rounds. Each round is a storm and then a calm, which outlasts the deadlines of `world::promises`. Work at the end of
-//! the calm has to take effect at once. In each run, a node dies for longer than these deadlines. The run ends with a calm
+//! One seed in ten is a *full* run. The others are short, and cost a tenth as much (`episodes`).
+//!
+//! A full run has rounds. Each round is a storm and then a calm, which outlasts the deadlines of `world::promises`. Work at the end of
+//! the calm has to take effect at once. In each full run, a node dies for longer than these deadlines. The run ends with a calm
 //! without any fault, after which all lists and disks are compared.
 //!
 //! | module | draws |
 //! |---|---|
 //! | `cluster` | hosts, regions and constants |
+//! | `episodes` | the short runs |
 //! | `faults` | the faults of a storm |
 //! | `lasting` | faults that outlast the deadlines, and the last calm |
 //! | `work` | what operators and programs do |
@@ -17,6 +20,7 @@
 //! | `parts` | nothing: the types of a plan that only a hunt has |
 
 mod cluster;
+mod episodes;
 mod faults;
 mod lasting;
 mod networks;
@@ -35,6 +39,9 @@ use self::work::WorkKind;
 use super::plan::{Mode, Plan, Recovery};
 use crate::world::promises::deadlines::Deadlines;
 use crate::world::rng::{Purpose, RngStreams};
+
+/// The multiples of this number are the seeds of full runs.
+pub const FULL_EVERY: u64 = 10;
 
 const MS: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;
@@ -66,9 +73,10 @@ struct Draft {
 
 /// Fills a plan that has neither hosts nor events.
 pub(super) fn draw(plan: Plan) -> Plan {
-    let rng = RngStreams::new(plan.seed).named(Purpose::RandomFaults, "hunt");
-    let mut draft = Draft::new(rng, plan);
-    let span_us = draft.draw_run();
+    let is_full = plan.seed.is_multiple_of(FULL_EVERY);
+    let (number, name) = if is_full { (plan.seed / FULL_EVERY, "hunt") } else { (plan.seed, "short hunt") };
+    let mut draft = Draft::new(RngStreams::new(number).named(Purpose::RandomFaults, name), plan);
+    let span_us = if is_full { draft.draw_run() } else { draft.draw_short_run() };
 
     let Draft { plan, hunt, .. } = draft;
     // No host has to agree at the end: `world::promises` knows which hosts can.

@@ -167,7 +167,7 @@ impl Draft {
     }
 
     /// The operator of a node whose rights change at `at_us` overwrites a value, perhaps before the node has heard of that.
-    fn act_unaware(&mut self, manager: usize, subject: usize, at_us: u64) {
+    pub(super) fn act_unaware(&mut self, manager: usize, subject: usize, at_us: u64) {
         if self.chance(50) {
             let (kind, target) =
                 (self.one_of(&[WorkKind::Availability, WorkKind::Labels, WorkKind::Registers]), self.any_host());
@@ -179,7 +179,7 @@ impl Draft {
         }
     }
 
-    fn setting(&mut self, kind: WorkKind) -> SpecSetting {
+    pub(super) fn setting(&mut self, kind: WorkKind) -> SpecSetting {
         let (name, number) = (format!("key{}", self.below(2)), self.next_id());
         let role = if self.chance(50) { Role::Manager } else { Role::Worker };
         let is_set = self.chance(60);
@@ -215,7 +215,7 @@ impl Draft {
         }
     }
 
-    fn set(&mut self, by: usize, subject: usize, at_us: u64, setting: SpecSetting) {
+    pub(super) fn set(&mut self, by: usize, subject: usize, at_us: u64, setting: SpecSetting) {
         self.set_all(by, vec![subject], at_us, setting);
     }
 
@@ -242,7 +242,19 @@ impl Draft {
     }
 
     pub(super) fn add_load(&mut self, what: WriteKind, by: Vec<usize>, time: Range<u64>, every_us: u64) {
-        let (id, network) = (self.next_id(), if self.chance(75) { NETWORK } else { NETWORK + 1 });
+        let network = if self.chance(75) { NETWORK } else { NETWORK + 1 };
+        self.add_load_in(network, what, by, time, every_us);
+    }
+
+    pub(super) fn add_load_in(
+        &mut self,
+        network: u8,
+        what: WriteKind,
+        by: Vec<usize>,
+        time: Range<u64>,
+        every_us: u64,
+    ) {
+        let id = self.next_id();
         self.plan.write_loads.push(WriteLoad {
             id,
             at_us: time.start,
@@ -264,13 +276,13 @@ impl Draft {
         self.call(host, time.end, CallKind::AppliedNoLonger);
     }
 
-    fn outage(&mut self, host: usize, at_us: u64) {
+    pub(super) fn outage(&mut self, host: usize, at_us: u64) {
         let kind = if self.chance(50) { ServiceKind::Checked } else { ServiceKind::Leased };
         let until_us = at_us + self.around(500 * MS..30 * SECOND_US);
         self.plan.services.get_or_insert_default().outages.push(Outage { host, kind, at_us, until_us });
     }
 
-    fn call(&mut self, host: usize, at_us: u64, what: CallKind) {
+    pub(super) fn call(&mut self, host: usize, at_us: u64, what: CallKind) {
         self.hunt.calls.push(Call { at_us, host, what });
     }
 }
