@@ -280,7 +280,9 @@ fn restored_manager_starts_no_task_of_a_service_that_was_removed_after_its_backu
             wait_for("the collection of the deletions", || {
                 let specs = http(worker.socket().as_ref(), "GET", "/v1/specs", "").unwrap().body;
                 let listed: Value = serde_json::from_str(&specs).unwrap();
-                let is_deletion = |spec: &Value| spec["field"] == "register" && spec["value"].is_null();
+                // The deletion of a service's address comes last, and the latest entry is never collected.
+                let is_of_service = |spec: &Value| spec["key"].as_str().is_some_and(|key| key.starts_with("services/"));
+                let is_deletion = |spec: &Value| is_of_service(spec) && spec["value"].is_null();
                 if listed["specs"].as_array().unwrap().iter().any(is_deletion) { Err(specs) } else { Ok(()) }
             });
         }
