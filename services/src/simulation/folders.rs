@@ -242,18 +242,26 @@ fn other_paths_and_replicas_pin_nothing() {
 
 #[test]
 fn renamed_singleton_starts_on_the_folder_of_the_removed_service() {
-    tell([3, 3], async |world, _| {
-        let (home, _, operator) = world.start_db(&db()).await;
-        let mut busy = spec("canary", 1, 3);
-        busy["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname==node{home}")] });
-        operator.deploy(&busy).await.unwrap();
-        wait(3).await;
-        operator.remove(DB).await.unwrap();
-        let mut renamed = db();
-        renamed["Name"] = "postgres".into();
-        operator.deploy(&renamed).await.unwrap();
-        assert_eq!(world.place("postgres").await, home);
-    });
+    for order in ["", "start-first"] {
+        tell([3, 3], async |world, _| {
+            let mut service = db();
+            service["UpdateConfig"]["Order"] = order.into();
+            let (home, _, operator) = world.start_db(&service).await;
+            let mut busy = spec("canary", 1, 3);
+            busy["TaskTemplate"]["Placement"] = json!({ "Constraints": [format!("node.hostname==node{home}")] });
+            operator.deploy(&busy).await.unwrap();
+            // The next task has a home from its start.
+            world.crash(home, DB);
+            wait(10).await;
+            assert_eq!(world.places(DB), [home]);
+
+            operator.remove(DB).await.unwrap();
+            service["Name"] = "postgres".into();
+            operator.deploy(&service).await.unwrap();
+            assert_eq!(world.place("postgres").await, home);
+            assert_eq!(world.places(DB), [0; 0], "{order}: two servers on one folder");
+        });
+    }
 }
 
 #[test]

@@ -272,8 +272,11 @@ impl OwnTasks {
         // A shared volume counts as both: it gets a home again if it turns out to be no shared volume.
         let resolved = tables.resolved(document);
         let mut data = Data { folders: resolved.data(rules, &names).folders, ..document.spec.data(rules, &names) };
-        if tables.is_fenced(document) {
+        // Even with `start-first`, a new service on these folders has to wait for the end of this task.
+        if tables.knows_singletons() {
             data.add_folders(resolved.sole_folders(rules, &names));
+        }
+        if tables.is_fenced(document) {
             data.fence_s = Some(self.restart_grace_s + FENCE_DELAY_S);
         }
         Some(data)
