@@ -9,6 +9,7 @@ use gossipd::wire::certificate::Anchors;
 use gossipd::wire::signed_spec::{SignedSpec, slot_hash};
 
 use super::LOOK_US;
+use super::calm::Harm;
 use crate::checks::{Excuse, Rule, entry_words, maybe_entry};
 use crate::world::World;
 use crate::world::host::HostId;
@@ -168,7 +169,10 @@ impl World {
     /// stores all entries again.
     pub(super) fn judge_new_specs_on_disk(&mut self, host: HostId, quiet_us: u64) {
         const STORED_US: u64 = 500_000;
-        let is_working = !self.disks.is_behind(host) && !self.disks.is_troubled(host);
+        // A failed write is tried again after a second. If an own entry is in it, a later entry is stored once more after that.
+        let mended_us = self.now_us().saturating_sub(2_000_000);
+        let had_trouble = self.disturbances(Harm::Disk).any(|fault| fault.hits(host) && fault.lasts_after(mended_us));
+        let is_working = !self.disks.is_behind(host) && !had_trouble;
         let Some(due_us) = self.now_us().checked_sub(STORED_US).filter(|due_us| is_working && quiet_us < *due_us)
         else {
             return;
