@@ -93,3 +93,13 @@ fn manager_that_has_left_in_order_is_no_finding() {
     wait_rotated(&[&nodes[0]], &before);
     assert!(!nodes[0].get("/v1/specs").body.contains("lost-managers"));
 }
+
+#[test]
+fn manager_that_leaves_at_its_stop_keeps_the_key_and_is_a_finding_once_it_is_forgotten() {
+    let mut nodes = cluster("on_terminate = 'leave'\n[protocol]\nleft_retention_s = 2");
+    let id = nodes[1].id();
+    wait_for_output(&nodes[1], &["status"], "Findings: none");
+    nodes[1].terminate();
+    wait_until_forgotten(&nodes[0], &id);
+    follow_advice(&nodes[0], &id);
+}

@@ -69,6 +69,7 @@ use super::security::autolock::LOCKED;
 use super::security::founder::{self, Damaged, FounderToken};
 use super::security::join::{self, JoinError, Joined};
 use super::security::join_token::{Token, TokenError};
+use super::security::lost_managers;
 use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
@@ -849,6 +850,7 @@ impl Daemon {
         let Some(membership) = self.membership() else { return };
         match (self.settings.on_terminate, self.settings.restart_grace_s) {
             (OnTerminate::Leave, _) => {
+                let _ = timeout(LEAVE_DEADLINE, self.note_key_on_disk(&membership)).await;
                 announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
             }
             (OnTerminate::Stop, 0) => {}
@@ -858,6 +860,17 @@ impl Daemon {
             }
         }
         self.stop_membership(&membership).await;
+    }
+
+    /// Tells the other managers that this one keeps the key of the CA, in case it does not return.
+    async fn note_key_on_disk(&self, Membership { trust, core, .. }: &Membership) {
+        let hostname = self.settings.hostname.clone();
+        if trust.role() == Role::Manager
+            && let Ok(Some(note)) = core.query(move |node| lost_managers::own_note(node, &hostname)).await
+            && let Err(error) = core.change_specs(vec![note]).await
+        {
+            tracing::warn!(%error, "the other managers do not learn that this disk keeps the key of the CA");
+        }
     }
 
     /// Stops the running membership. The stored one stays.

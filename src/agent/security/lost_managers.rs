@@ -22,6 +22,19 @@ fn entries(node: &Node, trusted: &[Vec<u8>]) -> BTreeMap<NodeId, LostManager> {
     entries
 }
 
+fn entry(ca: u32, hostname: &str) -> LostManager {
+    LostManager { ca, hostname: hostname.chars().filter(char::is_ascii_graphic).take(HOSTNAME_BYTES_MAX).collect() }
+}
+
+/// The write with which a manager notes itself before it leaves with its disk intact. The others cannot tell that from `gossipctl leave`,
+/// which deletes the key.
+pub(crate) fn own_note(node: &Node, hostname: &str) -> Option<SpecChange> {
+    let trusted = node.authorities().trusted;
+    let mut noted = entries(node, &trusted);
+    noted.insert(node.identity().id, entry(ca_tag(trusted.last()?), hostname));
+    (node.has_synced() && noted.len() <= ENTRIES_MAX).then(|| write(&LostManagers(noted)))
+}
+
 /// The managers that this node has known and that have not left, with their host names.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownManagers(BTreeMap<NodeId, String>);
@@ -49,7 +62,7 @@ impl KnownManagers {
         for member in &members {
             let id = member.swim.identity.id;
             vanished.remove(&id);
-            if member.status != Status::Down {
+            if member.status.is_up() {
                 noted.remove(&id);
             }
             let Some(meta) = &member.meta else { continue };
@@ -85,8 +98,7 @@ impl KnownManagers {
 
         for (id, hostname) in lost {
             if noted.contains_key(&id) || noted.len() < ENTRIES_MAX {
-                let hostname = hostname.chars().filter(char::is_ascii_graphic).take(HOSTNAME_BYTES_MAX).collect();
-                noted.insert(id, LostManager { ca: newest, hostname });
+                noted.insert(id, entry(newest, &hostname));
             } else if node.member(id).is_none() {
                 self.0.remove(&id);
             }
