@@ -14,9 +14,9 @@ use crate::client::Client;
 /// How long the daemon lists the error, in seconds. Each restart renews it, and a start that succeeds ends it.
 const REPORT_S: u32 = 30;
 
-/// Tells the daemon why the `render` of this file exits. A user at a terminal sees the error anyway.
+/// Tells the daemon why the `render` of this file exits. A user at a terminal sees the error anyway, and `-` is no file.
 pub(crate) async fn report(socket: &Path, output: &Path, error: &str) {
-    if io::stderr().is_terminal() {
+    if io::stderr().is_terminal() || output == Path::new("-") {
         return;
     }
     let path = output.display().to_string();
