@@ -17,7 +17,13 @@ fn stripped(node: &Node) -> Vec<(EndpointName, Endpoint)> {
 }
 
 /// Writes the stored endpoints with a login again. They keep their states and their leases.
-pub(in crate::agent) async fn strip_stored(core: &CoreHandle) -> Result<(), String> {
+pub(super) async fn strip_stored(core: &CoreHandle) {
+    if let Err(error) = write_stripped(core).await {
+        tracing::warn!(error, "the URL of a check still contains its login; the next start tries again");
+    }
+}
+
+async fn write_stripped(core: &CoreHandle) -> Result<(), String> {
     let found = core.query(stripped).await.map_err(|error| error.to_string())?;
     let mut networks: Vec<_> = found.iter().map(|(name, _)| name.network).collect();
     networks.dedup();

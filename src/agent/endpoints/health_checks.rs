@@ -35,6 +35,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use super::check_logins::strip_stored;
 use crate::agent::event_log::EventLog;
 use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
 use crate::agent::protocol_task::handle::CoreHandle;
@@ -223,7 +224,7 @@ pub(in crate::agent) async fn run(core: CoreHandle, event_log: Arc<EventLog>, mu
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
-        _ = follow(&core, &event_log) => {}
+        _ = async { tokio::join!(strip_stored(&core), follow(&core, &event_log)) } => {}
     }
 }
 

@@ -4,7 +4,7 @@
 //! [`listing`] knows which endpoints can take traffic. [`writes`] changes those of this node, and [`health_checks`] checks them.
 //! [`references`] finds what a request names.
 
-pub(super) mod check_logins;
+mod check_logins;
 pub(super) mod health_checks;
 pub(super) mod listing;
 pub(super) mod references;

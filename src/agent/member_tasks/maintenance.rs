@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::address_watch;
-use crate::agent::endpoints::check_logins;
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
@@ -72,9 +71,6 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
         tracing::error!(%error, "an interrupted rotation of a join token was not finished; rotate the token again");
     }
     move_attachments(trust, core).await;
-    if let Err(error) = check_logins::strip_stored(core).await {
-        tracing::warn!(error, "the URL of a check still contains its login; the next start tries again");
-    }
     let retention = core.query(Node::shortest_retention).await.unwrap_or(Duration::MAX);
     for run in 0_u32.. {
         let changed = async {
