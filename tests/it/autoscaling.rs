@@ -196,7 +196,7 @@ fn machines_with_outdated_tokens_change_nothing_and_join_with_new_tokens() {
     let mut stray = group.member("m2");
     group.set_seeds([&manager]);
     let (founder, worker) = (group.start("m3"), group.start("w1"));
-    wait_for_text(&stray, "'gossipctl leave --force'", true);
+    wait_for_text(&stray, "'gossipctl leave --force --rejoin'", true);
     wait_for_text(&founder, "token-outdated", true);
     let status = wait_for_text(&worker, "its CA was changed", true);
     assert!(status.contains(&manager.addr().to_string()) && !status.contains("gossipctl init"), "{status}");
@@ -204,7 +204,7 @@ fn machines_with_outdated_tokens_change_nothing_and_join_with_new_tokens() {
     wait_for_text(&manager, "Findings: none", true);
 
     group.renew_tokens(&manager);
-    assert_eq!(stray.ctl(&["leave", "--force"]).code, 0);
+    assert_eq!(stray.ctl(&["leave", "--force", "--rejoin"]).code, 0);
     stray.terminate_and_restart();
     let all = [manager, stray, founder, worker].map(joined);
     wait_all_ready(&all.each_ref());
@@ -251,8 +251,9 @@ fn workers_keep_their_last_manager_until_a_founder_has_named_it() {
     let founder = joined(group.start_with("m2", &["--forget-after", "5s"]));
     wait_for_text(&founder, "on their disks: m1", true);
     wait_for_text(&founder, "founder-alone", false);
-    let status = wait_for_text(&founder, "'gossipctl ca --rotate --wait 2m'", true);
-    assert_eq!(founder.ctl(&["ca", "--rotate", "--wait", "2m"]).code, 0, "{status}");
+    let status = wait_for_text(&founder, "'gossipctl node rm ", true);
+    let id = status.split_once("'gossipctl node rm ").unwrap().1.split_once('\'').unwrap().0;
+    assert_eq!(founder.ctl(&["node", "rm", id]).code, 0, "{status}");
     wait_for_text(&founder, "Findings: none", true);
 }
 

@@ -98,7 +98,7 @@ pub(crate) async fn run(socket: &Path, args: CaArgs) -> Result<Outcome, Failure>
 /// Warning that a former manager can issue certificates until the CA rotation is complete.
 pub(crate) fn rotation_warning(node: &str) -> String {
     format!(
-        "node {node} has held the key of the cluster's CA, so a CA rotation has started. Until it is complete, its machine can still issue certificates; 'gossipctl ca' shows the progress. All join tokens are replaced now, the founder's too, and once more when the rotation is complete; 'gossipctl join-token worker' prints the present one, which launch templates need"
+        "node {node} has held the key of the cluster's CA, so a CA rotation has started. Until it is complete, its machine can still issue certificates; 'gossipctl ca' shows the progress. All join tokens are replaced now, the founder's too, and once more when the rotation is complete; 'gossipctl join-token worker' prints the present one. Launch templates need it at once"
     )
 }
 
