@@ -107,16 +107,13 @@ fn deleted_label_of_an_old_disk_reaches_no_node_after_all_machines_were_replaced
 }
 
 #[test]
-fn label_that_returns_after_all_managers_were_lost_at_once_can_be_deleted_again() {
+fn deleted_label_of_an_old_disk_stays_deleted_after_all_managers_were_lost_at_once() {
     let (mut world, hosts, away) = cluster_with_old_disk(6);
     hosts[..2].iter().for_each(|host| world.kill(*host));
     world.set_contacts(hosts[0], &hosts[1..3]);
     hosts[..2].iter().for_each(|host| world.restart_with(*host, Disk::Wiped, false));
     world.restart_with(away, Disk::Intact, false);
     world.run_for(30 * SECOND);
-    assert_eq!(with_label(&world, away), [hosts[0], hosts[1], away]);
-    world.set_spec(hosts[0], &[away], &label(None), None).unwrap();
-    world.run_for(5 * SECOND);
     assert_eq!(with_label(&world, away), []);
     assert_sound(&mut world);
 }
