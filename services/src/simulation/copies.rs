@@ -84,13 +84,6 @@ impl Shared {
         let line = command_in(remedy, verb).unwrap().replace("NODE", &format!("node{node}"));
         self.run_command(0, &line).await.unwrap()
     }
-
-    #[allow(dead_code, reason = "for stories beside agents of the neighbouring version")]
-    pub(super) fn set_agents(&self, machine: usize, number: u16) {
-        for other in &mut self.lock().machines {
-            other.gossipd.change_member(machine, |member| member.services_agent = Some(number));
-        }
-    }
 }
 
 #[test]

@@ -60,7 +60,8 @@ impl Contact {
         // Before its first sync, gossipd may not know the roles.
         let is_alone = !is_joined && unreached.len() + 1 == all.len();
 
-        if !is_alone && !(others.has_half() && others.has_majority()) {
+        let can_take_over = is_alone || others.has_half() && others.has_majority();
+        if !can_take_over {
             self.unreached = unreached.iter().map(|peer| peer.id).collect();
             self.reboot_since_ms = None;
         } else if !self.is_reboot(now_ms, &unreached) {
