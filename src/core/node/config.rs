@@ -108,7 +108,7 @@ pub struct Config {
     /// 10 to 60 s.
     pub restart_grace: Duration,
     /// Whether the endpoints of a ready, near member come last while this node does not reach the member itself. Turn it off where
-    /// only the port of gossipd is closed between some members. The paths to far members are checked in any case.
+    /// only the port of gossipd is closed between some members. The paths to members that were measured as far are checked in any case.
     pub avoid_broken_links: bool,
     /// How long a session key for datagrams is used, on average. It must be more than 80 s.
     /// * Lower: a key that is stolen from memory opens less; each change costs one broadcast of node metadata.

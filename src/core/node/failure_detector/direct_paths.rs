@@ -92,6 +92,12 @@ impl Check {
     }
 }
 
+/// Whether a broken path to this member counts. Without `avoid_broken_links`, it has to be far for certain: a neighbour behind a closed port
+/// is never measured, and so seems far as soon as any member is.
+fn may_be_avoided(core: &Context, members: &MemberList, id: NodeId) -> bool {
+    core.config.avoid_broken_links || members.is_remote(id) && members.measured_rtt(id).is_some()
+}
+
 /// The checks under way, and those of unreached members.
 #[derive(Debug, Default)]
 pub(super) struct DirectPaths {
@@ -194,7 +200,7 @@ impl Detector {
             let is_certain = swim.liveness == Liveness::Alive && health.is_reliable(now);
             let is_lost = check.has_failed(now) && is_certain && health.last_heard() > check.began;
             let was_unreached = members.is_unreached(*id);
-            let is_unreached = !is_over && (was_unreached || is_lost);
+            let is_unreached = !is_over && (was_unreached || is_lost && may_be_avoided(core, members, *id));
             changes.extend((is_unreached != was_unreached).then_some((*id, is_unreached)));
             !is_over
         });
@@ -226,7 +232,8 @@ impl DirectPaths {
                 }
             }
             // A member that waits for its TCP probe, or for the end of a suspicion, is judged soon after.
-            if !members.is_unreached(*id) && check.lost_from.is_some_and(|from| from <= now.mono) {
+            let may_be_marked = may_be_avoided(core, members, *id) && !members.is_unreached(*id);
+            if may_be_marked && check.lost_from.is_some_and(|from| from <= now.mono) {
                 check.next_ping = check.next_ping.min(now.mono + core.config.probe_period);
             }
         }
