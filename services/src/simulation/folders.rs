@@ -156,8 +156,11 @@ fn singleton_follows_a_new_constraint_once_the_folder_there_has_files() {
             constrain(&operator, other).await;
             wait(30).await;
             let tasks = operator.ps(DB).await.concat();
-            let hint =
-                if fault.is_some() { "copy the folder to a node that meets" } else { "has files in that folder" };
+            let hint = if fault.is_some() {
+                "to 0, and copy the folder to a node that meets"
+            } else {
+                "has files in that folder"
+            };
             assert!(tasks.contains(hint), "{tasks}");
             assert_eq!(world.places(DB), [home]);
 

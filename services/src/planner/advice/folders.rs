@@ -18,17 +18,19 @@ impl Advice<'_> {
             Some(Cause::Missing) => return self.of_missing_folder(home),
             None => (
                 format!("waits for the files of its folder {all}, which are on {name}, apart from its volumes"),
-                "copy the folder to the node of the volumes".to_owned(),
+                "scale the service to 0, and copy the folder to the node of the volumes".to_owned(),
             ),
             Some(Cause::Excluded) if home.is_excluded => (
                 format!("waits for {name}, which does not meet the constraints, and has its folder {all}"),
-                "copy the folder to a node that meets them".to_owned(),
+                "scale the service to 0, and copy the folder to a node that meets them".to_owned(),
             ),
             Some(cause) => {
                 let (state, cure) = self.state(home.node, cause);
                 (
                     format!("waits for {name}, which {state}, and has its folder {all}"),
-                    format!("{cure}, or copy the folder to another node and name that node in a constraint"),
+                    format!(
+                        "{cure}, or scale the service to 0, copy the folder to another node, and name that node in a constraint"
+                    ),
                 )
             }
         };
