@@ -873,9 +873,14 @@ impl Daemon {
         }
     }
 
+    /// Stores the member list now. Otherwise the stored one lags behind for a moment.
+    pub(super) async fn store_members(&self, membership: &Membership) {
+        save_contacts(&membership.core, &self.state, &mut SavedContacts::default(), true).await;
+    }
+
     /// Stops the running membership. The stored one stays.
     async fn stop_membership(&self, membership: &Membership) {
-        save_contacts(&membership.core, &self.state, &mut SavedContacts::default(), true).await;
+        self.store_members(membership).await;
         save_outages(&membership.core, &self.state).await;
         membership.stop(CloseReason::Shutdown).await;
         self.set_membership(None);

@@ -46,6 +46,10 @@ async fn backup(State(daemon): App, _: MayWrite) -> Result<Response, Problem> {
         Some(trust) => trust.note_backup(Some(trust.ca_tags().0)).await,
         None => None,
     };
+    // A restored manager that knew no member would not wait for their deletions.
+    if let Some(membership) = &membership {
+        daemon.store_members(membership).await;
+    }
     let archive = daemon.state.read().archive();
     let now_s = unix_ms(SystemTime::now()) / 1_000;
     let made = spawn_blocking(move || archive(now_s)).await;
