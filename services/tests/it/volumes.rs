@@ -82,11 +82,12 @@ impl Database {
 #[test]
 fn task_finds_its_data_however_the_last_one_has_ended() {
     on_three_machines(present_programs(), |machines| {
-        let options =
-            "--mount source=data,target=/data --health-cmd '/bin/busybox test ! -e /sick' --health-interval 500ms";
+        // Both services run the same program on the volume.
+        let shared = "--mount source=data,target=/data --label gossipd.allow-twin=true";
+        let options = &format!("{shared} --health-cmd '/bin/busybox test ! -e /sick' --health-interval 500ms");
         create(machines, "db", options);
         // With it, the home has more tasks than the other nodes.
-        create(machines, "worker", "--mount source=data,target=/data");
+        create(machines, "worker", shared);
         let mut db = Database::write(machines);
         let (home, other) = (db.home, (db.home + 1) % 3);
         assert_eq!(task(machines, "worker", "").0, home, "another service with that volume");
