@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gossipd::record::spec::{Hlc, SpecEntry, SpecField, SpecKey, SpecValue, Subject, Timestamp};
+use gossipd::record::spec::{CaStep, Hlc, SpecEntry, SpecField, SpecKey, SpecValue, Subject, Timestamp};
 use gossipd::record::{Availability, NodeId, Role};
 use gossipd::wire::certificate::Certified;
 use gossipd::wire::signed_spec::SignedSpec;
@@ -162,13 +162,18 @@ impl SpecOracle {
         self.removed.contains(&node)
     }
 
+    /// The steps of all CA rotations, in the order in which they were signed.
+    pub(in crate::world) fn ca_steps(&self) -> impl Iterator<Item = (&SpecEntry, &CaStep)> + Clone {
+        self.all.iter().filter_map(|accepted| match &accepted.spec.value {
+            SpecValue::Ca(step) => Some((&*accepted.spec, step)),
+            _ => None,
+        })
+    }
+
     /// Whether a node can have a reason to stop trusting this CA: a step to another CA has followed its introduction, or its manager has
     /// lost its rights.
     pub(in crate::world) fn may_distrust(&self, certificate: &[u8]) -> bool {
-        let steps = self.all.iter().filter_map(|accepted| match &accepted.spec.value {
-            SpecValue::Ca(step) => Some((accepted.spec.timestamp, step.certificate == certificate)),
-            _ => None,
-        });
+        let steps = self.ca_steps().map(|(entry, step)| (entry.timestamp, step.certificate == certificate));
         let introduced = steps.clone().filter(|(_, is_own)| *is_own).map(|(timestamp, _)| timestamp).min();
         introduced.is_some_and(|introduced| self.demotions.contains_key(&introduced.signer))
             || steps.clone().any(|(timestamp, is_own)| !is_own && Some(timestamp) > introduced)

@@ -29,6 +29,7 @@ impl World {
         for (&observer, &quiet_us) in &look.quiet {
             self.judge_new_specs_on_disk(observer, quiet_us);
             self.judge_shown_specs(observer);
+            self.judge_introduced_cas(observer);
             self.judge_rotation(look, observer);
             self.judge_removals(look, observer);
         }

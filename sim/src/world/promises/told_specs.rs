@@ -254,6 +254,33 @@ impl World {
         });
     }
 
+    /// A node trusts the CA of each first step on its disk, until a later rotation has ended. Members may get certificates of that CA.
+    pub(super) fn judge_introduced_cas(&mut self, host: HostId) {
+        if !self.cluster.has_several_cas() || self.disks.is_behind(host) || self.disks.is_troubled(host) {
+            return;
+        }
+        let steps = self.oracle.specs.ca_steps();
+        let ended =
+            steps.clone().filter(|(_, step)| step.phase == CaPhase::Only).map(|(entry, _)| entry.timestamp).max();
+        let is_binding = |entry: &SpecEntry| {
+            Some(entry.timestamp) > ended
+                && !self.oracle.specs.was_demoted(entry.timestamp.signer)
+                && self.host(host).stored_spec(slot_hash(&entry.slot())).is_some()
+                && !self.is_unproven(host, entry)
+                // An own step is on the disk before it is in force.
+                && entry.timestamp.signer != self.node_id(host)
+        };
+        let is_trusted = |ca: &Vec<u8>| self.node(host).is_none_or(|node| node.authorities().trusted.contains(ca));
+
+        let ignored = steps
+            .filter(|(entry, step)| step.phase == CaPhase::Trust && is_binding(entry))
+            .find(|(_, step)| !is_trusted(&step.certificate))
+            .map(|(entry, _)| entry_words(entry));
+        self.promise(Rule::Told, ignored.is_none(), |_| {
+            format!("{host} has stored {}, and does not trust that CA", ignored.unwrap_or_default())
+        });
+    }
+
     /// Whether `host` knows the rotation to `later` as one that has replaced the rotation to `earlier`.
     fn is_later_rotation(&self, host: HostId, later: usize, earlier: usize) -> bool {
         self.host(host).trust.trusted.iter().skip_while(|ca| **ca != earlier).any(|ca| *ca == later)
