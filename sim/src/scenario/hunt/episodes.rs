@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use gossipd::node::micros;
 use gossipd::record::Role;
 
 use super::faults::FaultKind;
@@ -24,6 +23,8 @@ enum Episode {
     Storm,
     /// A process begins or ends, and something else happens to its machine.
     Transition,
+    /// A node has begun to leave or to restart, and something happens before its members have answered.
+    Goodbye,
     /// Changes wait for a disk.
     Backlog,
     /// A node loses its rights while it and others make changes.
@@ -43,11 +44,14 @@ enum Episode {
 }
 
 /// Kinds with more ways to go wrong are in it twice.
-const EPISODES: [Episode; 14] = [
+const EPISODES: [Episode; 17] = [
     Episode::Storm,
     Episode::Transition,
     Episode::Transition,
+    Episode::Goodbye,
+    Episode::Goodbye,
     Episode::Backlog,
+    Episode::Rights,
     Episode::Rights,
     Episode::Rotation,
     Episode::Attach,
@@ -66,6 +70,21 @@ const TRANSITIONS: [FaultKind; 5] =
 /// Faults that delay or reorder messages.
 const DELAYS: [FaultKind; 6] =
     [FaultKind::Loss, FaultKind::Loss, FaultKind::Delay, FaultKind::OneWay, FaultKind::BrokenLink, FaultKind::Pause];
+/// What can reach a process that is about to end. Only a new address makes it sign something.
+const INTERRUPTIONS: [FaultKind; 6] = [
+    FaultKind::NewAddress,
+    FaultKind::NewAddress,
+    FaultKind::NewAddress,
+    FaultKind::Kill,
+    FaultKind::Freeze,
+    FaultKind::Disk,
+];
+/// Each false alarm makes the members more patient. After some alarms, a node is down only if it is silent for this long.
+const FLAP_US: Range<u64> = 3 * SECOND_US..3_800 * MS;
+/// The services of a new cluster have registered by this time.
+const REGISTERED_US: u64 = 5 * SECOND_US;
+/// A daemon has withdrawn the endpoint of an ended service after this time: the grace of a lease, and some turns.
+const WITHDRAWN_US: u64 = 5 * SECOND_US;
 /// Nodes have collected a deletion after two rounds of their clean-up.
 const COLLECTED_US: u64 = 22 * SECOND_US;
 
@@ -91,9 +110,16 @@ impl Draft {
         self.first_work();
 
         let mut at_us = self.within(1_500 * MS..3 * SECOND_US);
+        if episode == Episode::Outage {
+            at_us += REGISTERED_US;
+        }
         let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk);
         for _ in 0..if is_slow { 1 } else { self.within(1..7) } {
             at_us = self.episode(episode, at_us) + self.around(100 * MS..2 * SECOND_US);
+        }
+        // A conflict changes whenever one of its owners goes down or returns.
+        if matches!(episode, Episode::Flapping | Episode::Storm) {
+            self.contest_addresses();
         }
         self.last_calm(at_us, Deadlines::new(&self.plan.config(), &self.plan.network))
     }
@@ -103,14 +129,14 @@ impl Draft {
         self.nodes +=
             usize::from(matches!(episode, Episode::Turnover | Episode::Attach | Episode::Flapping) && self.nodes < 4);
         self.managers = match episode {
-            Episode::Backlog | Episode::Rights => self.nodes.min(2 + self.below(2)),
+            Episode::Backlog | Episode::Rights | Episode::Rotation => self.nodes.min(2 + self.below(2)),
             Episode::OldDisk if self.chance(60) => 1,
             _ => 1 + self.below(self.nodes.min(3)),
         };
         self.draw_small_cluster();
         // With longer times, no node is down often enough.
         if episode == Episode::Flapping {
-            (self.plan.profile, self.plan.down_after_ms) = (Profile::Lan, self.chance(30).then_some(500));
+            (self.plan.profile, self.plan.down_after_ms) = (Profile::Lan, None);
         }
     }
 
@@ -120,12 +146,13 @@ impl Draft {
         match episode {
             Episode::Storm => self.short_storm(&time),
             Episode::Transition => self.transition(&time),
+            Episode::Goodbye => self.interrupted_goodbye(&time),
             Episode::Backlog => self.backlog(&time),
             Episode::Rights => self.lose_rights(&time),
             Episode::Rotation => self.disturbed_rotation(&time),
             Episode::Attach => self.attach_at_once(&time),
             Episode::Turnover => self.turnover(&time),
-            Episode::Outage => self.outage_beside_restart(&time),
+            Episode::Outage => return self.outage_beside_restart(&time),
             Episode::Flapping => return self.flapping(at_us),
             Episode::OldDisk => return self.old_disk(at_us),
         }
@@ -165,6 +192,27 @@ impl Draft {
         }
         for _ in 0..self.below(4) {
             self.work(&edge);
+        }
+    }
+
+    fn interrupted_goodbye(&mut self, time: &Range<u64>) {
+        let host = self.any_host();
+        // On a sound network, a goodbye is over after one round trip.
+        if self.chance(70) {
+            let kind = self.one_of(&[FaultKind::Delay, FaultKind::Delay, FaultKind::Loss, FaultKind::OneWay]);
+            self.fault_of_kind(kind, vec![host], time.start - MS..time.end);
+        }
+        let goodbye = self.one_of(&[FaultKind::Leave, FaultKind::Leave, FaultKind::AnnouncedRestart]);
+        self.fault_of_kind(goodbye, vec![host], time.clone());
+
+        let soon = time.start..time.start + self.around(MS..100 * MS);
+        for _ in 0..self.within(1..4) {
+            let kind = self.one_of(&INTERRUPTIONS);
+            let at_us = self.within(soon.clone());
+            self.fault_of_kind(kind, vec![host], at_us..time.end);
+        }
+        for _ in 0..self.below(3) {
+            self.work(&soon);
         }
     }
 
@@ -266,18 +314,19 @@ impl Draft {
         }
     }
 
-    fn outage_beside_restart(&mut self, time: &Range<u64>) {
+    /// Returns when the daemon should have noticed the outage.
+    fn outage_beside_restart(&mut self, time: &Range<u64>) -> u64 {
         let host = self.any_host();
         let at_us = self.within(time.start - SECOND_US..time.end);
         self.outage(host, at_us);
         self.hit(&[FaultKind::Kill, FaultKind::AnnouncedRestart, FaultKind::Reboot, FaultKind::Disk], host, time);
+        time.end + WITHDRAWN_US
     }
 
     fn flapping(&mut self, mut at_us: u64) -> u64 {
         let (host, kind) = (self.any_host(), self.one_of(&[FaultKind::Split, FaultKind::Freeze]));
-        let verdict_us = micros(self.plan.config().late_answer) + 800 * MS;
-        let on_us = self.within(verdict_us..verdict_us + SECOND_US);
-        let off_us = self.around(200 * MS..SECOND_US);
+        let on_us = self.within(FLAP_US);
+        let off_us = self.within(200 * MS..600 * MS);
         self.aimed_percent = 0;
         for _ in 0..self.within(9..14) {
             self.fault_of_kind(kind, vec![host], at_us..at_us + on_us);
@@ -287,6 +336,7 @@ impl Draft {
         let others: Vec<_> = (0..self.nodes).filter(|other| *other != host).collect();
         let hosts = if self.chance(70) { others } else { vec![host] };
         let kind = self.one_of(&[FaultKind::Kill, FaultKind::AnnouncedRestart, FaultKind::Crash]);
+        at_us -= self.within(0..off_us);
         let until_us = at_us + self.around(20 * MS..SECOND_US);
         self.fault_of_kind(kind, hosts, at_us..until_us);
         until_us
