@@ -18,9 +18,10 @@ use super::containers::{Container, Listed};
 use super::request::NewContainer;
 use super::watcher::Happened;
 use super::{CHANGE_TIMEOUT, Docker, escape, folders, namespace, process, processes, roots};
-use crate::host::{Pending, listeners};
+use crate::host::{Pending, listeners, netns};
 use crate::model::json::{field, list, text};
 use crate::model::net::{PublishedPort, Subnet};
+use crate::model::network::HOST_NETWORK;
 use crate::model::resources::Offer;
 use crate::model::volumes::folders::{Interest, Seen};
 use crate::model::volumes::inventory::{Found, Inventory, Known, Questions};
@@ -124,6 +125,9 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync {
 
     /// Those among them on which only processes of these containers listen. A port whose owner is unknown is left out.
     fn listening_ports_of(&self, containers: BTreeSet<String>) -> Pending<'_, BTreeSet<PublishedPort>>;
+
+    /// The TCP ports on which the container with this id listens, without those on loopback addresses.
+    fn tcp_ports<'a>(&'a self, container: &'a str) -> Pending<'a, Result<BTreeSet<u16>>>;
 
     /// Whether a container accepts a connection at this address within a second.
     fn accepts(&self, address: SocketAddr) -> Pending<'_, bool>;
@@ -317,6 +321,17 @@ impl Engine for Docker {
         Box::pin(async {
             let Ok(pids) = processes::pids(containers).await else { return BTreeSet::new() };
             spawn_blocking(move || listeners::read_ports_of(&pids)).await.ok().and_then(Result::ok).unwrap_or_default()
+        })
+    }
+
+    fn tcp_ports<'a>(&'a self, container: &'a str) -> Pending<'a, Result<BTreeSet<u16>>> {
+        Box::pin(async move {
+            let network = self.container(container).await?.network_settings;
+            if network.networks.contains_key(HOST_NETWORK) {
+                let pids = processes::pids([container.to_owned()].into()).await?;
+                return Ok(listeners::tcp(&spawn_blocking(move || listeners::read_ports_of(&pids)).await??));
+            }
+            spawn_blocking(move || netns::inside(&network.sandbox_key, listeners::read_tcp_ports)).await?
         })
     }
 

@@ -47,10 +47,11 @@ impl Phase {
 pub(crate) enum Health {
     Starting,
     Unhealthy,
-    /// Or without a check.
+    Healthy,
+    /// Neither the spec nor the image has a check.
     #[default]
     #[serde(other)]
-    Healthy,
+    Unchecked,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

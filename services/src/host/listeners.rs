@@ -35,6 +35,14 @@ pub(crate) fn read_ports_of(pids: &BTreeSet<i32>) -> Result<BTreeSet<PublishedPo
     Ok(ports_of(&tools::read("ss -Hlntup", has_addresses)?, pids))
 }
 
+/// The TCP ports of the calling thread's network namespace that take IPv4 from other machines.
+///
+/// # Errors
+/// As [`read`].
+pub(crate) fn read_tcp_ports() -> Result<BTreeSet<u16>> {
+    Ok(read()?.tcp_ports())
+}
+
 fn has_addresses(listed: &str) -> bool {
     listed.lines().all(|line| line.split_whitespace().nth(4).is_some())
 }
@@ -84,6 +92,16 @@ impl Listening {
             listed.lines().filter_map(socket).partition(|(address, _)| address.is_unspecified());
         Self { ports: all.into_iter().map(|(_, port)| port).collect(), addresses }
     }
+
+    fn tcp_ports(&self) -> BTreeSet<u16> {
+        let bound = self.addresses.iter().filter(|(address, _)| !address.is_loopback()).map(|(_, port)| port);
+        tcp(self.ports.iter().chain(bound))
+    }
+}
+
+/// The numbers of the TCP ports among these.
+pub(crate) fn tcp<'a>(ports: impl IntoIterator<Item = &'a PublishedPort>) -> BTreeSet<u16> {
+    ports.into_iter().filter(|(protocol, _)| *protocol == Protocol::Tcp).map(|(_, number)| *number).collect()
 }
 
 #[cfg(test)]
@@ -110,6 +128,18 @@ mod tests {
             found.addresses,
             [([127, 0, 0, 53].into(), (Protocol::Udp, 53)), ([127, 0, 0, 1].into(), (Protocol::Tcp, 8082))].into()
         );
+    }
+
+    #[test]
+    fn other_machines_reach_no_port_on_loopback_or_only_for_ipv6() {
+        let found = Listening::parse(
+            "udp UNCONN 0 0       0.0.0.0:53    0.0.0.0:*
+             tcp LISTEN 0 9    127.0.0.11:40123 0.0.0.0:*
+             tcp LISTEN 0 9    10.210.1.7:7000  0.0.0.0:*
+             tcp LISTEN 0 9             *:80          *:*
+             tcp LISTEN 0 9          [::]:81       [::]:*",
+        );
+        assert_eq!(found.tcp_ports(), [80, 7000].into());
     }
 
     #[test]

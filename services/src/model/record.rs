@@ -121,6 +121,9 @@ pub(crate) struct TaskRecord {
     /// The task takes traffic, but all its published ports are TCP, and none has accepted a connection yet. gossipd 0.6.0 does not write it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_closed: bool,
+    /// The TCP ports on which other machines could reach its program. None: they are unknown, as in records of gossipd 0.10.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) listens: Option<BTreeSet<u16>>,
     /// Why it has ended, or what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,

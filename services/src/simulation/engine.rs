@@ -72,6 +72,8 @@ pub(super) struct Program {
     pub(super) is_unhealthy: bool,
     /// When its health check passes for the first time.
     warm_at: Instant,
+    /// The port that it opens then, from its variable `PORT`; 0 for no port. None: it has a health check, and the agent cannot read its sockets.
+    port: Option<u16>,
     /// It fails soon after its start.
     is_broken: bool,
     exit_code: i64,
@@ -109,6 +111,10 @@ impl Program {
 
     pub(super) fn run(&self) -> Run {
         (self.version.0.clone(), self.version.1.clone(), TaskName::parse(&self.name).slot.to_owned())
+    }
+
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.address
     }
 
     pub(super) fn is_warm(&self) -> bool {
@@ -360,6 +366,8 @@ impl Engine for Socket {
             }
             found.state.health.status = if one.is_unhealthy {
                 Health::Unhealthy
+            } else if one.port.is_some() {
+                Health::Unchecked
             } else if one.is_warm() && !engine.is_warming {
                 Health::Healthy
             } else {
@@ -469,6 +477,7 @@ impl Engine for Socket {
                 phase: Phase::Created,
                 is_unhealthy: false,
                 warm_at: Instant::now(),
+                port: task.spec.env.iter().find_map(|variable| variable.strip_prefix("PORT=")?.parse().ok()),
                 is_broken: engine.fails_programs || task.spec.image == BROKEN_IMAGE,
                 exit_code: 0,
                 ends_at: None,
@@ -543,6 +552,15 @@ impl Engine for Socket {
 
     fn listening_ports_of(&self, _: BTreeSet<String>) -> Pending<'_, BTreeSet<PublishedPort>> {
         Box::pin(async { BTreeSet::new() })
+    }
+
+    fn tcp_ports<'a>(&'a self, container: &'a str) -> Pending<'a, Result<BTreeSet<u16>>> {
+        let ports = self.with(|engine| {
+            let one = engine.find(container)?;
+            let port = one.port.context("no such network namespace")?;
+            Ok(BTreeSet::from_iter((one.is_warm() && port > 0).then_some(port)))
+        });
+        Box::pin(async { ports })
     }
 
     fn accepts(&self, _: SocketAddr) -> Pending<'_, bool> {

@@ -27,6 +27,7 @@
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`updates`] | stories about updates that fail or end |
+//! | [`listening`] | stories about tasks without a health check that need time to open their ports |
 //! | [`client`] | how Docker's client waits for a global service, and stories about its exit code |
 //! | [`sequences`] | commands that were recorded on a Docker Swarm |
 //! | [`trial`] | one service under constant observation, with partitions and wrong clocks |
@@ -84,6 +85,7 @@ mod homes;
 mod jobs;
 mod late_lists;
 mod life;
+mod listening;
 mod machines;
 mod meetings;
 mod minority;

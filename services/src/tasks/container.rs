@@ -1,8 +1,8 @@
 //! What takes time with the container of one task: pulling its image, starting it, waiting until it is healthy, stopping it.
 //!
 //! The [`runner`](crate::tasks::runner) starts a step for each of these, and gets the result when it is done. Order, so that no connection fails:
-//! * A task is ready when its container is healthy, and its published TCP ports accept connections. Then it enters the mesh. It
-//!   counts as running when the agents of all nodes have that.
+//! * A task is ready when its container is healthy, and its published TCP ports accept connections. Without a health check, it also has to
+//!   [listen](super::listening) as the other tasks do. Then it enters the mesh. It counts as running when the agents of all nodes have that.
 //! * A task that stops leaves the mesh first. Its container stops when the agents of all nodes have that.
 //! * A task that stops keeps its networks and its host name until its container has ended: clusters hand their data over.
 //! * A task with data, or a singleton, counts as ended only when its container is known to have ended. Without the engine, its processes tell.
@@ -18,7 +18,7 @@
 //! | starting, enabled | published ports lead to it |
 //! | running | all nodes have the address and the ports, so other tasks may give way to it |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +37,7 @@ use super::exit::{EXIT_TIMEOUT, Exit, MOUNTED, Witness, exit_of, unhealthy};
 use super::expected_volumes::{Expected, check_volumes};
 use super::fence::FENCED;
 use super::files::ReadyFiles;
+use super::listening::Listening;
 use super::mounted_files;
 use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
@@ -85,10 +86,11 @@ pub(crate) struct Started {
 /// What has become of a container that has been started.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The task takes traffic at this address. See [`TaskRecord::is_closed`].
+    /// The task takes traffic at this address. See [`TaskRecord::is_closed`] and [`TaskRecord::listens`].
     Serves {
         address: IpAddr,
         is_closed: bool,
+        listens: Option<BTreeSet<u16>>,
     },
     Ended(Exit),
 }
@@ -462,7 +464,8 @@ impl TaskContainer {
     async fn wait_until_ready(&self, container: &str, address: IpAddr, ports: Vec<Port>) -> Result<Outcome> {
         let tcp = ports.iter().filter(|port| port.protocol == Protocol::Tcp);
         let mut closed: Vec<_> = tcp.map(|port| SocketAddr::new(address, port.target)).collect();
-        if let Some(exit) = self.watch_start(container, address, &mut closed).await? {
+        let mut listening = Listening::new();
+        if let Some(exit) = self.watch_start(container, address, &mut closed, &mut listening).await? {
             return Ok(Outcome::Ended(exit));
         }
         let is_closed = !ports.is_empty() && closed.len() == ports.len();
@@ -470,12 +473,18 @@ impl TaskContainer {
             // The runner publishes it again.
             tracing::warn!("task {}: {error:#}", self.name);
         }
-        Ok(Outcome::Serves { address, is_closed })
+        Ok(Outcome::Serves { address, is_closed, listens: listening.ports })
     }
 
     /// Tells the address of a task that takes no traffic yet. Returns whether gossipd has it: the task goes on while gossipd restarts.
     async fn publish_address(&self, address: IpAddr) -> bool {
         self.publish(Some(address), false, Vec::new(), None).await.is_ok()
+    }
+
+    /// The same, with the port for which the task waits.
+    async fn publish_wait(&self, address: IpAddr, port: u16) -> bool {
+        let error = Some(format!("waits up to a minute until it listens on port {port}, as the other tasks do"));
+        Self { record: TaskRecord { error, ..self.record.clone() }, ..self.clone() }.publish_address(address).await
     }
 
     /// The labels of the container: the scheduler's, and those that Docker Swarm sets.
@@ -494,15 +503,17 @@ impl TaskContainer {
         .into()
     }
 
-    /// Returns when the container is healthy and its ports accept connections, or how it has ended. The ports get [`PORT_WAIT`], and
+    /// Returns when the container is healthy and its ports are open, or how it has ended. The published ports get [`PORT_WAIT`], and
     /// leave `closed` as they open. One loop watches all three: a container that has ended meanwhile must not take the place of another task.
     async fn watch_start(
         &self,
         container: &str,
         address: IpAddr,
         closed: &mut Vec<SocketAddr>,
+        listening: &mut Listening,
     ) -> Result<Option<Exit>> {
         let mut is_published = false;
+        let mut is_explained = false;
         let mut healthy_since: Option<Instant> = None;
         loop {
             let (found, was_away) = tokio::select! {
@@ -519,18 +530,17 @@ impl TaskContainer {
                 // Tasks that form a cluster find each other before they are healthy.
                 Health::Starting => is_published = is_published || self.publish_address(address).await,
                 Health::Unhealthy => return Ok(Some(Exit { code: self.end().await?.code, ..unhealthy() })),
-                Health::Healthy if closed.is_empty() => return Ok(None),
-                Health::Healthy => {
-                    if healthy_since.get_or_insert_with(Instant::now).elapsed() >= PORT_WAIT {
-                        return Ok(None);
-                    }
-                    while let Some(port) = closed.last()
-                        && self.access.engine.accepts(*port).await
-                    {
-                        closed.pop();
-                    }
-                    if closed.is_empty() {
-                        return Ok(None);
+                health @ (Health::Healthy | Health::Unchecked) => {
+                    let waited = healthy_since.get_or_insert_with(Instant::now).elapsed();
+                    let lacking =
+                        if health == Health::Unchecked { listening.lacking(self, container, waited).await } else { None };
+                    match lacking {
+                        None if self.probe(closed).await || waited >= PORT_WAIT => return Ok(None),
+                        Some(port) if waited >= PORT_WAIT && !is_explained => {
+                            is_explained = self.publish_wait(address, port).await;
+                            is_published |= is_explained;
+                        }
+                        _ => {}
                     }
                     // Until its ports accept connections, its peers already need its address.
                     is_published = is_published || self.publish_address(address).await;
@@ -538,6 +548,16 @@ impl TaskContainer {
             }
             sleep(READY_INTERVAL).await;
         }
+    }
+
+    /// Removes ports that accept connections. Returns whether none is left.
+    async fn probe(&self, closed: &mut Vec<SocketAddr>) -> bool {
+        while let Some(port) = closed.last()
+            && self.access.engine.accepts(*port).await
+        {
+            closed.pop();
+        }
+        closed.is_empty()
     }
 
     /// What the engine says of a container. A task with data may be recovering it: while it runs, this waits for the engine.

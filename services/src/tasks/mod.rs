@@ -5,6 +5,7 @@
 //! | [`runner`] | the loop that owns the tasks, and does what the planner says |
 //! | [`access`] | its ways to gossipd and to the engine |
 //! | [`container`] | starts and stops the container of one task |
+//! | [`listening`] | whether a task without a health check listens yet |
 //! | [`acceptance`] | whether the other nodes know of a task before it starts |
 //! | [`fence`] | stops the writers of shared data when this node has lost contact |
 //! | [`exit`] | whether a container has ended by itself, and how |
@@ -23,6 +24,7 @@ mod expected_volumes;
 pub(crate) mod fence;
 mod files;
 pub(crate) mod hidden_names;
+mod listening;
 pub(crate) mod mounted_files;
 pub(crate) mod runner;
 pub(crate) mod start_failures;

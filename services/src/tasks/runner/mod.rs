@@ -231,6 +231,7 @@ impl Runner {
             TASKS.set(state.word(), self.own.iter().filter(|(_, own)| own.record.state == state).count());
         }
         self.steps.probe_ports(&self.own);
+        self.steps.look_at_sockets(self.own.take_due_looks());
         // A node that cannot store still has to stop tasks, and to report.
         let published = self.own.publish_rest().await;
         self.unpublished.record(&if published.is_ok() { self.own.note_shared_data().await } else { published });
@@ -479,6 +480,7 @@ impl Runner {
             Done::Unlisted { volumes } => self.volumes.found_unlisted(volumes),
             Done::Surveyed { services, filled } => self.volumes.surveyed(services, filled),
             Done::Opened { id } => self.own.set_open(&id),
+            Done::Listens { id, ports } => self.own.set_listens(&id, ports),
             Done::AtHome { volume, root } => self.volumes.start_on(&volume, &root),
             Done::SawFolders { asked, seen } => self.volumes.saw_folders(&asked, &seen),
             Done::AtFolders { seen } => self.volumes.start_on_folders(&seen),
@@ -520,7 +522,12 @@ impl Runner {
             Outcome::Ended(exit) if exit.state == State::Failed => return self.start_failed(id, exit),
             Outcome::Ended(exit) if exit.state == State::Shutdown => return self.own.set_ended(id, exit),
             Outcome::Ended(exit) => self.own.set_ended(id, exit),
-            Outcome::Serves { address, is_closed } => self.own.set_running(id, address, is_closed),
+            Outcome::Serves { address, is_closed, listens } => {
+                self.own.set_running(id, address, is_closed);
+                if let Some(ports) = listens {
+                    self.own.set_listens(id, ports);
+                }
+            }
         }
         STARTS.count("started");
         if let Some(own) = self.own.get(id) {

@@ -36,12 +36,15 @@ use crate::tasks::access::Access;
 use crate::tasks::container::{Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
 use crate::tasks::fence::FENCED;
+use crate::tasks::listening;
 
 const HOSTNAME_BYTES_MAX: usize = 64;
 /// How long an action has to wait until the record of its task says why. Most delays end with the next pass.
 const DELAY_GRACE: Duration = Duration::from_secs(5);
 /// How long a task stays out of the mesh after the announcement that its engine stops. A task that still runs by then returns.
 const WITHDRAWAL: Duration = Duration::from_secs(15);
+/// The pause between two looks at the sockets of a task is its age, divided by this. Programs open their ports soon after their start.
+const LOOK_DIVISOR: u64 = 4;
 
 /// A task of this node.
 #[derive(Debug, Clone)]
@@ -70,6 +73,8 @@ pub(super) struct OwnTask {
     withdrawn_until: Option<Instant>,
     /// Since when the planner delays its start or its update.
     delayed_since: Option<Instant>,
+    /// When its sockets are read again.
+    next_look: Instant,
     /// When this process has changed it last.
     pub(super) changed: Instant,
 }
@@ -103,6 +108,7 @@ impl OwnTask {
             stays: None,
             withdrawn_until: None,
             delayed_since: None,
+            next_look: changed,
             changed,
         }
     }
@@ -402,6 +408,30 @@ impl OwnTasks {
     /// A published port of a task has accepted a connection. The next poll publishes that.
     pub(super) fn set_open(&mut self, id: &str) {
         self.change(id, |own| own.is_unpublished |= std::mem::take(&mut own.record.is_closed));
+    }
+
+    /// The containers whose sockets are read now, by the ids of their tasks.
+    pub(super) fn take_due_looks(&mut self) -> BTreeMap<String, String> {
+        let mut containers = BTreeMap::new();
+        for id in self.idle(|own| own.record.state == State::Running && own.next_look <= Instant::now()) {
+            if self.is_of(&id, ServiceSpec::is_job) {
+                continue;
+            }
+            let Some(own) = self.tasks.get_mut(&id) else { continue };
+            let age_ms = now_unix_ms().saturating_sub(own.record.at_ms);
+            own.next_look = Instant::now() + Duration::from_millis(age_ms / LOOK_DIVISOR);
+            containers.extend(own.record.container.clone().map(|container| (id, container)));
+        }
+        containers
+    }
+
+    /// See [`TaskRecord::listens`]. The next poll publishes a change.
+    pub(super) fn set_listens(&mut self, id: &str, ports: BTreeSet<u16>) {
+        let listens = Some(listening::recorded(ports));
+        if let Some(own) = self.tasks.get_mut(id).filter(|own| own.record.state == State::Running) {
+            own.is_unpublished |= own.record.listens != listens;
+            own.record.listens = listens;
+        }
     }
 
     /// The container of a task has no process, so nothing answers at its address.

@@ -78,6 +78,8 @@ pub(super) enum Done {
     Accepted { id: String },
     /// A published port of a task has accepted its first connection.
     Opened { id: String },
+    /// A running task listens on these TCP ports.
+    Listens { id: String, ports: BTreeSet<u16> },
     /// A task is about to start on this folder of its home. Its step goes on.
     AtHome { volume: String, root: Root },
     /// A task is about to start on these folders of the host. Its step goes on.
@@ -306,6 +308,23 @@ impl Steps {
             };
             self.spawn(async move { timeout(PROBE_TIMEOUT, probe).await.ok()? });
         }
+    }
+
+    /// Reads the sockets of running tasks, one after the other. `containers`: by the ids of the tasks.
+    pub(super) fn look_at_sockets(&self, containers: BTreeMap<String, String>) {
+        if containers.is_empty() {
+            return;
+        }
+        let (engine, results) = (Arc::clone(&self.access.engine), self.results.clone());
+        self.spawn(async move {
+            for (id, container) in containers {
+                // The container may have ended.
+                if let Ok(ports) = engine.tcp_ports(&container).await {
+                    let _ = results.send(Done::Listens { id, ports }).await;
+                }
+            }
+            None
+        });
     }
 
     /// Looks into homes, each with its name and its path.
