@@ -8,6 +8,7 @@
 //! | [`tasks`] | the tasks of all nodes, from their endpoints |
 //! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
 //! | [`folders`] | which local folders a singleton stays with |
+//! | [`kept_networks`] | the networks that old tasks keep |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`recovery`] | the moment after this node's isolation |
@@ -20,6 +21,7 @@ pub(crate) mod conflicts;
 pub(crate) mod daemon;
 pub(crate) mod documents;
 mod folders;
+mod kept_networks;
 pub(crate) mod index;
 pub(crate) mod pasts;
 pub(crate) mod ports;
@@ -53,7 +55,7 @@ use self::pasts::Pasts;
 use self::recovery::Recovery;
 use self::stamps::{Stamp, Stamps};
 use self::tasks::ListedTasks;
-pub(crate) use self::tasks::{ListedTask, TaskAddress};
+pub(crate) use self::tasks::{ListedTask, NetworksInUse, TaskAddress};
 use self::virtual_addresses::VirtualAddresses;
 use crate::host::local::Local;
 use crate::model::attached::Attached;

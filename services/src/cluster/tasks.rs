@@ -12,6 +12,7 @@ use gossipd::record::network::{Cidr, EndpointState};
 
 use super::index::{Key, key};
 use super::stamps::{Recent, Stamp, Stamps};
+use crate::model::network::TaskNetworks;
 use crate::model::record::TaskRecord;
 use crate::planner::plan::{OfService, Task, Tasks};
 
@@ -52,6 +53,13 @@ impl ListedTask {
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.addresses.iter().map(|cidr| cidr.addr)
     }
+
+    /// The same, and the address that it keeps while it stops.
+    fn all_addresses(&self) -> impl Iterator<Item = TaskAddress> {
+        let node = self.node;
+        let leaving = self.record.leaving.map(|address| TaskAddress { node, address, is_leaving: true });
+        leaving.into_iter().chain(self.addresses().map(move |address| TaskAddress { node, address, is_leaving: false }))
+    }
 }
 
 /// An address that a task has, or keeps until its container has ended.
@@ -72,6 +80,15 @@ pub(crate) struct ServiceTasks {
     concerning_others: usize,
     planned: OnceLock<Arc<OfService>>,
     addresses: OnceLock<Vec<TaskAddress>>,
+    networks: OnceLock<Vec<NetworksInUse>>,
+}
+
+/// The networks of those tasks of one version that have addresses.
+#[derive(Debug, Clone)]
+pub(crate) struct NetworksInUse {
+    pub(crate) version: u64,
+    pub(crate) networks: TaskNetworks,
+    pub(crate) tasks: Vec<TaskAddress>,
 }
 
 impl ServiceTasks {
@@ -92,6 +109,7 @@ impl ServiceTasks {
         self.changed = stamps.latest;
         self.planned = OnceLock::new();
         self.addresses = OnceLock::new();
+        self.networks = OnceLock::new();
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &ListedTask> {
@@ -105,14 +123,19 @@ impl ServiceTasks {
     }
 
     pub(crate) fn addresses(&self) -> &[TaskAddress] {
-        self.addresses.get_or_init(|| {
-            let mut all = Vec::new();
+        self.addresses.get_or_init(|| self.iter().flat_map(ListedTask::all_addresses).collect())
+    }
+
+    pub(super) fn networks(&self) -> &[NetworksInUse] {
+        self.networks.get_or_init(|| {
+            let mut all = BTreeMap::<_, Vec<_>>::new();
             for task in self.iter() {
-                let node = task.node;
-                all.extend(task.record.leaving.map(|address| TaskAddress { node, address, is_leaving: true }));
-                all.extend(task.addresses().map(|address| TaskAddress { node, address, is_leaving: false }));
+                if let Some(networks) = &task.record.networks {
+                    all.entry((task.record.version, networks)).or_default().extend(task.all_addresses());
+                }
             }
-            all
+            let used = all.into_iter().filter(|(_, tasks)| !tasks.is_empty());
+            used.map(|((version, networks), tasks)| NetworksInUse { version, networks: networks.clone(), tasks }).collect()
         })
     }
 }

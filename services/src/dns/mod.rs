@@ -255,15 +255,15 @@ impl Server {
 fn membership(Known { tables, local }: Known<'_>, address: IpAddr) -> Option<Arc<Membership>> {
     local.addresses.membership(address).or_else(|| {
         let task = tables.tasks().iter().find(|task| task.addresses().any(|own| own == address));
-        let of_service = |task: &ListedTask| Some(&tables.services.find(&task.service_id)?.spec.membership);
+        let of_service = |task: &ListedTask| Some(tables.membership_of(task, tables.services.find(&task.service_id)?));
         let attached = || {
             tables
                 .attached()
                 .iter()
                 .find(|container| container.address == address)
-                .map(|container| &container.overlays.membership)
+                .map(|container| Arc::clone(&container.overlays.membership))
         };
-        task.and_then(of_service).or_else(attached).cloned()
+        task.and_then(of_service).or_else(attached)
     })
 }
 

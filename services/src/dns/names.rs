@@ -25,7 +25,7 @@ use crate::host::local::Local;
 use crate::model::attached::SHORT_ID_CHARS;
 use crate::model::document::Document;
 use crate::model::net::only_v4;
-use crate::model::network::{DOCKER_NETWORK, Membership};
+use crate::model::network::{DOCKER_NETWORK, Membership, TaskNetworks};
 use crate::model::placement;
 use crate::model::task::State;
 
@@ -41,10 +41,19 @@ pub(super) struct Known<'a> {
     pub(super) local: &'a Local,
 }
 
-/// Whether containers in these networks find a service.
-fn is_visible(tables: &Tables, service: &Document, seen: &BTreeSet<&str>) -> bool {
-    let own = tables.networks(&service.spec.membership);
+/// Whether containers in these two sets of networks find each other.
+fn meet(own: &BTreeSet<&str>, seen: &BTreeSet<&str>) -> bool {
     own.is_empty() && seen.is_empty() || !own.is_disjoint(seen)
+}
+
+/// Whether containers in these networks find the tasks of a service's present spec.
+fn is_spec_visible(tables: &Tables, service: &Document, seen: &BTreeSet<&str>) -> bool {
+    meet(&tables.networks(&service.spec.membership), seen)
+}
+
+/// Whether containers in these networks find a service, or its old tasks.
+fn is_visible(tables: &Tables, service: &Document, seen: &BTreeSet<&str>) -> bool {
+    is_spec_visible(tables, service, seen) || tables.kept_networks(service).any(|kept| meet(&tables.ids_of(kept), seen))
 }
 
 /// Whether a service has a name for containers in these networks. An alias counts in its own network only.
@@ -52,8 +61,9 @@ fn has_name(tables: &Tables, service: &Document, name: &str, seen: &BTreeSet<&st
     let is_alias = |(network, alias): (&str, &str)| {
         alias.eq_ignore_ascii_case(name) && (seen.is_empty() || seen.contains(tables.overlay_id(network)))
     };
-    is_visible(tables, service, seen)
-        && (service.name.eq_ignore_ascii_case(name) || service.spec.membership.aliases().any(is_alias))
+    let kept = || tables.kept_networks(service).flat_map(TaskNetworks::aliases);
+    (service.name.eq_ignore_ascii_case(name) || service.spec.membership.aliases().any(is_alias) || kept().any(is_alias))
+        && is_visible(tables, service, seen)
 }
 
 /// The service that a name stands for in these networks. Of several, that of the stack comes first.
@@ -95,8 +105,8 @@ fn by_host_name(tables: &Tables, name: &str, seen: &BTreeSet<&str>, stack: Optio
             .any(|alias| !alias.is_empty() && alias.eq_ignore_ascii_case(name))
     };
     let found = |task: &ListedTask| {
-        let membership = &tables.services.find(&task.service_id)?.spec.membership;
-        let is_seen = !tables.networks(membership).is_disjoint(seen) && tables.members.get(task.node)?.status.is_up();
+        let membership = tables.membership_of(task, tables.services.find(&task.service_id)?);
+        let is_seen = !tables.networks(&membership).is_disjoint(seen) && tables.members.get(task.node)?.status.is_up();
         let serving = v4(task).next().filter(|_| task.record.state.has_begun());
         let address = serving.or_else(|| only_v4(tables.leaving_address(task)?)).filter(|_| is_seen)?;
         let is_foreign = stack.is_none() || membership.stack.as_deref() != stack;
@@ -131,9 +141,14 @@ fn resolve(Known { tables, local }: Known<'_>, name: &str, asking: Option<&Membe
         let of_tasks = name.get(..TASKS.len()).filter(|start| start.eq_ignore_ascii_case(TASKS));
         let all = of_tasks.and_then(|_| Some((find(tables, name.get(TASKS.len()..)?, seen, stack)?, true)));
         let (service, has_starting) = all.or_else(|| Some((find(tables, name, seen, stack)?, false)))?;
+        if !is_spec_visible(tables, service, seen) {
+            // The virtual address would lead to new tasks, too, which these networks do not reach.
+            let is_reached = |task: &ListedTask| meet(&tables.networks(&tables.membership_of(task, service)), seen);
+            return Some(addresses(tables, service, has_starting, &is_reached));
+        }
         let own = tables.virtual_address(service).filter(|_| !has_starting);
         let own = own.filter(|address| local.is_in_force(*address));
-        Some(own.map_or_else(|| addresses(tables, service, has_starting), |address| vec![address]))
+        Some(own.map_or_else(|| addresses(tables, service, has_starting, &|_| true), |address| vec![address]))
     };
     let in_networks = |name: &str, seen: &BTreeSet<&str>| {
         of_service(name, seen)
@@ -168,7 +183,8 @@ fn common_networks<'a>(
     service: &'a Document,
     seen: &BTreeSet<&str>,
 ) -> impl Iterator<Item = &'a str> {
-    let own = tables.networks(&service.spec.membership);
+    let mut own = tables.networks(&service.spec.membership);
+    own.extend(tables.kept_networks(service).flat_map(|kept| tables.ids_of(kept)));
     let common: Vec<_> = own.into_iter().filter(|id| seen.contains(id)).collect();
     common.into_iter().filter_map(|id| Some(tables.overlays.find(id)?.name.as_str())).chain([DOCKER_NETWORK])
 }
@@ -267,13 +283,13 @@ fn is_ready(task: &ListedTask, has_starting: bool) -> bool {
 
 /// The addresses of a service's tasks that take traffic: of the nearest ones, if it prefers them. `has_starting`: of all, also of those
 /// that are not ready yet, or are about to move; of those of suspects only if there are no others.
-fn addresses(tables: &Tables, service: &Document, has_starting: bool) -> Vec<Ipv4Addr> {
+fn addresses(tables: &Tables, service: &Document, has_starting: bool, is_reached: &dyn Fn(&ListedTask) -> bool) -> Vec<Ipv4Addr> {
     let traffic = |task: &ListedTask| {
         tables.members.get(task.node).map_or(Traffic::None, |member| placement::observed(member).traffic())
     };
     let own = tables.tasks().of_service(&service.id);
     let mut ready: Vec<_> = own.filter(|task| is_ready(task, has_starting) && traffic(task) != Traffic::None).collect();
-    ready.retain(|task| !task.addresses.is_empty());
+    ready.retain(|task| !task.addresses.is_empty() && is_reached(task));
     if ready.is_empty() {
         let withdrawn = tables.withdrawn_own_tasks().filter(|(id, _)| *id == service.id);
         return withdrawn.filter_map(|(_, address)| only_v4(address)).collect();

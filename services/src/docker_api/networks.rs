@@ -19,7 +19,7 @@ use crate::model::fields::check_name;
 use crate::model::json::{entry, field, field_mut, is_blank, labels, list, path, text};
 use crate::model::net::Pool;
 use crate::model::network::{
-    DOCKER_NETWORK, HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, NetworkSpec, parse_mtu,
+    DOCKER_NETWORK, HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, TaskNetworks, NetworkSpec, parse_mtu,
 };
 use crate::model::schema::NETWORK;
 use crate::model::stored::typed;
@@ -205,7 +205,7 @@ impl Api {
             .map(|container| (container.id.clone(), container.name.clone(), format!("{}/24", container.address)));
         let tasks = tables.tasks().iter().filter(|task| Some(task.node) == me && task.record.state == State::Running);
         let tasks = tasks.filter(|task| {
-            tables.services.find(&task.service_id).is_some_and(|service| is_in(&service.spec.membership))
+            tables.services.find(&task.service_id).is_some_and(|service| is_in(&tables.membership_of(task, service)))
         });
         let tasks = tasks.filter_map(|task| {
             Some((task.record.container.clone()?, task.name.clone(), task.addresses.first()?.to_string()))
@@ -325,7 +325,11 @@ impl Api {
         let document = networks.find(reference).cloned()?;
         let is_own = |reference: &str| document.is_meant_by(reference);
         let what = format!("network {}", document.name);
-        if let Err(refusal) = self.check_unused(&what, |service| service.spec.membership.networks().any(is_own)) {
+        let uses = |service: &Document| {
+            let is_kept = |kept: &TaskNetworks| kept.networks().any(is_own);
+            service.spec.membership.networks().any(is_own) || self.tables.snapshot().kept_networks(service).any(is_kept)
+        };
+        if let Err(refusal) = self.check_unused(&what, uses) {
             return Some(Err(refusal));
         }
         let user = {
@@ -340,7 +344,7 @@ impl Api {
         let removed = async {
             let writer = self.writes.writer().await?;
             // A service may have been created in it meanwhile, or another network with its name.
-            self.check_unused(&what, |service| service.spec.membership.networks().any(is_own))?;
+            self.check_unused(&what, uses)?;
             let tables = self.tables.snapshot();
             if tables.overlays.find(&document.id).is_some() {
                 tables.overlays.remove(&writer, &document.name).await?;

@@ -1,7 +1,7 @@
 //! The containers of all nodes, and their overlay networks: the data for the rules of [`separation`](super::separation).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use gossipd::record::NodeId;
 
@@ -9,15 +9,25 @@ use super::addresses::Addresses;
 use super::config::{Group, Separation};
 use crate::cluster::{Tables, TaskAddress};
 use crate::host::addresses::OwnAddresses;
+use crate::model::document::Document;
 use crate::model::net::{Pool, Subnet, only_v4};
-use crate::model::network::Membership;
+use crate::model::network::{Membership, TaskNetworks};
 
 /// A container of any node.
 struct Container<'a> {
     address: Ipv4Addr,
     node: NodeId,
     membership: &'a Membership,
+    /// Those of an old task, whose service has the membership.
+    kept: Option<&'a TaskNetworks>,
     is_separated: bool,
+}
+
+/// The networks of the old tasks of a service, by address, if they are not those of its spec.
+fn kept_networks<'a>(tables: &'a Tables, service: &Document) -> BTreeMap<IpAddr, &'a TaskNetworks> {
+    let differs = |networks: &TaskNetworks| tables.ids_of(networks) != tables.networks(&service.spec.membership);
+    let used = tables.networks_of_old_tasks(service).filter(|used| differs(&used.networks));
+    used.flat_map(|used| used.tasks.iter().map(|task| (task.address, &used.networks))).collect()
 }
 
 /// The subnets of the nodes.
@@ -45,6 +55,8 @@ impl Subnets {
 pub(super) struct Containers {
     /// The containers of tasks, by the ids of their services.
     of_services: BTreeMap<String, Vec<TaskAddress>>,
+    /// The services with old tasks in other networks.
+    with_kept_networks: BTreeSet<String>,
     /// The addresses of all containers.
     taken: Addresses,
     /// The addresses that several containers have.
@@ -59,8 +71,14 @@ impl Containers {
         for service in tables.services.by_id().chain(&tables.removed_services) {
             let tasks = subnets.containers(tables, &service.id);
             let (membership, is_separated) = (&*service.spec.membership, tables.is_separated(service));
+            let kept = kept_networks(tables, service);
+            if !kept.is_empty() {
+                self.with_kept_networks.insert(service.id.clone());
+            }
             for &TaskAddress { node, address, is_leaving } in &tasks {
-                let container = only_v4(address).map(|address| Container { address, node, membership, is_separated });
+                let kept = kept.get(&address).copied();
+                let container =
+                    only_v4(address).map(|address| Container { address, node, membership, kept, is_separated });
                 if is_leaving { &mut leaving } else { &mut serving }.extend(container);
             }
             self.of_services.insert(service.id.clone(), tasks);
@@ -86,13 +104,14 @@ impl Containers {
                 address,
                 node: one.node,
                 membership,
+                kept: None,
                 is_separated: true,
             }));
         }
         // A task that ends has left the table, but may still have something to store in another service.
         for (address, membership) in &own {
             let is_separated = tables.is_separated_container(membership);
-            all.extend(only_v4(*address).map(|address| Container { address, node: me, membership, is_separated }));
+            all.extend(only_v4(*address).map(|address| Container { address, node: me, membership, kept: None, is_separated }));
         }
 
         // The last container with an address counts: a task may have taken the place of a leaving task.
@@ -108,7 +127,7 @@ impl Containers {
     }
 
     /// Brings the last result up to date, after only tasks of a service on other nodes have changed. None: that needs [`Self::separate`],
-    /// as two containers have or had the same address.
+    /// as two containers have or had the same address, or old tasks have other networks.
     pub(super) fn update(
         &mut self,
         separation: &mut Separation,
@@ -118,6 +137,10 @@ impl Containers {
     ) -> Option<()> {
         // Tasks of an unknown service are no containers.
         let Some(known) = self.of_services.get_mut(id) else { return Some(()) };
+        let has_kept = tables.services.with_id(id).is_some_and(|service| !kept_networks(tables, service).is_empty());
+        if has_kept || self.with_kept_networks.contains(id) {
+            return None;
+        }
         let before = std::mem::replace(known, subnets.containers(tables, id));
         let (old, new): (BTreeSet<_>, BTreeSet<_>) = (before.iter().collect(), known.iter().collect());
         if old.len() < before.len() || new.len() < known.len() {
@@ -157,7 +180,7 @@ fn separation(tables: &Tables, all: &[Container<'_>], me: NodeId) -> Separation 
     let mut own = BTreeMap::new();
     let mut members = BTreeMap::new();
     for container in all.iter().filter(|container| container.node == me) {
-        let networks = tables.networks(container.membership);
+        let networks = container.kept.map_or_else(|| tables.networks(container.membership), |kept| tables.ids_of(kept));
         members.extend(networks.iter().map(|network| (*network, Vec::new())));
         let is_separated = container.is_separated && !networks.is_empty();
         let is_internal = is_separated && tables.are_internal(networks.iter().copied(), true);
@@ -168,9 +191,13 @@ fn separation(tables: &Tables, all: &[Container<'_>], me: NodeId) -> Separation 
 
     let mut separated = Vec::new();
     // The containers of a service stand together, so its networks are looked up once.
-    for containers in all.chunk_by(|one, next| std::ptr::eq(one.membership, next.membership)) {
-        let networks = containers.first().map(|first| tables.networks(first.membership)).unwrap_or_default();
-        if !networks.is_empty() {
+    for containers in all.chunk_by(|one, next| std::ptr::eq(one.membership, next.membership) && one.kept == next.kept) {
+        let Some(first) = containers.first() else { continue };
+        let mut networks = tables.networks(first.membership);
+        let kept = first.kept.map(|kept| tables.ids_of(kept));
+        let has_network = !kept.as_ref().unwrap_or(&networks).is_empty();
+        networks.extend(kept.into_iter().flatten());
+        if has_network {
             separated.extend(
                 containers.iter().filter(|container| container.is_separated).map(|container| container.address),
             );

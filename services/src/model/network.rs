@@ -1,8 +1,10 @@
 //! Overlay networks, and the place of a container in them.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::document::Spec;
@@ -65,6 +67,32 @@ impl Spec for NetworkSpec {
     }
 }
 
+/// Bytes of the names in [`TaskNetworks`], at most. The record of a task has to fit into a label.
+const TASK_NETWORKS_BYTES_MAX: usize = 4_096;
+
+/// The overlay networks with which a task has started, by name or id, each with the aliases there.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct TaskNetworks(BTreeMap<String, Vec<String>>);
+
+impl TaskNetworks {
+    /// None: they have no room in a record.
+    pub(crate) fn of(membership: &Membership) -> Option<Self> {
+        let overlays = membership.networks.iter().filter(|(network, _)| network != HOST_NETWORK);
+        let names = overlays.clone().flat_map(|(network, aliases)| aliases.iter().chain([network]));
+        let bytes: usize = names.map(|name| name.len() + 1).sum();
+        (bytes <= TASK_NETWORKS_BYTES_MAX).then(|| Self(overlays.cloned().collect()))
+    }
+
+    pub(crate) fn networks(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// See [`Membership::aliases`].
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().flat_map(|(network, aliases)| aliases.iter().map(|alias| (network.as_str(), alias.as_str())))
+    }
+}
+
 /// A container's membership in overlay networks. The mesh takes its peers from this, and the name server its names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
@@ -102,6 +130,11 @@ impl Membership {
     /// The overlay networks, by name or id.
     pub(crate) fn networks(&self) -> impl Iterator<Item = &str> {
         self.networks.iter().map(|(network, _)| network.as_str()).filter(|network| *network != HOST_NETWORK)
+    }
+
+    /// The same membership in other networks.
+    pub(crate) fn within(&self, networks: &TaskNetworks) -> Self {
+        Self { networks: networks.0.clone().into_iter().collect(), ..self.clone() }
     }
 
     /// Whether the container has the addresses of its node.

@@ -22,6 +22,7 @@ use serde_json::Value;
 use super::data::Data;
 use super::json::is_zero;
 use super::net::PublishedPort;
+use super::network::TaskNetworks;
 use super::resources::{Resources, Units};
 use super::task::{State, TaskName};
 
@@ -93,6 +94,9 @@ pub(crate) struct TaskRecord {
     /// The ports of its node that it has while it is live. gossipd 0.7.0 does not write them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) host_ports: BTreeSet<PublishedPort>,
+    /// It keeps them whatever later specs say. None: they are those of the present spec, as in records of gossipd 0.10.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) networks: Option<TaskNetworks>,
     /// The generic resources with names that belong to it.
     #[serde(default, skip_serializing_if = "Units::is_empty")]
     pub(crate) units: Units,

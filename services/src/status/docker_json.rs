@@ -111,12 +111,13 @@ impl Shown {
     /// The networks of a task, each with its one address: first that of the agents, which all tasks share, as `ingress` in a Swarm. Proxies
     /// look for an overlay network that they share with it. A task that has only ports of its node has none, as in a Swarm: Prometheus would find
     /// it at two addresses.
-    fn attachments(&self, task: &ListedTask, spec: &ServiceSpec) -> Vec<Value> {
+    fn attachments(&self, task: &ListedTask, service: &Document) -> Vec<Value> {
         let addresses: Vec<_> = task.addresses.iter().map(Cidr::to_string).collect();
         let attachment = |(id, name): (&str, &str)| json!({ "Network": { "ID": id, "Spec": { "Name": name } }, "Addresses": addresses });
-        let overlays = spec.membership.networks().filter_map(|network| self.listing.tables.overlays.find(network));
+        let membership = self.listing.tables.membership_of(task, service);
+        let overlays = membership.networks().filter_map(|network| self.listing.tables.overlays.find(network));
         let overlays: Vec<_> = overlays.map(|network| (network.id.as_str(), network.name.as_str())).collect();
-        let ports = &spec.ports;
+        let ports = &service.spec.ports;
         let is_of_node = !ports.is_empty() && ports.iter().all(|port| port.mode == PublishMode::Host);
         let own = (!overlays.is_empty() || !is_of_node).then_some((NETWORK, NETWORK));
         own.into_iter().chain(overlays).map(attachment).collect()
@@ -147,7 +148,7 @@ impl Shown {
                 status = with(status, json!({ "ContainerStatus": container }));
             }
             more = json!({ "Version": { "Index": record.at_ms }, "CreatedAt": time(record.created_ms),
-                "NetworksAttachments": self.attachments(task, &document.spec) });
+                "NetworksAttachments": self.attachments(task, document) });
         }
         if document.spec.is_job() {
             more = with(

@@ -178,14 +178,13 @@ impl TaskContainer {
     }
 
     /// Tells all nodes the address of a container that is about to start, if only those of its networks reach it.
-    async fn announce(&self, address: IpAddr) {
+    async fn announce(&self, task: &Expanded, address: IpAddr) {
         let tables = self.access.tables.snapshot();
-        let Some(service) = tables.services.find(&self.service.id).filter(|service| tables.is_separated(service))
-        else {
+        if !tables.services.find(&self.service.id).is_some_and(|service| tables.is_separated(service)) {
             return;
-        };
+        }
         // Without an overlay network, the container has the rights of an unknown address. So it needs no new rule on any node.
-        let wait = service.spec.membership.networks().next().map(|_| MESH_WAIT);
+        let wait = task.spec.membership.networks().next().map(|_| MESH_WAIT);
         if let Err(error) = self.publish(Some(address), false, Vec::new(), wait).await {
             tracing::warn!("task {}: {error:#}", self.name);
         }
@@ -295,9 +294,9 @@ impl TaskContainer {
         }
         let of_engine = self.access.engine.ensure_network(subnet).await?;
         let tables = self.access.tables.snapshot();
-        let service = tables.services.find(&self.service.id).context("the service is gone")?;
+        tables.services.find(&self.service.id).context("the service is gone")?;
         let used = tables.used_addresses(of_engine);
-        self.access.local.addresses.choose(subnet, &used, &service.spec.membership).map(Some)
+        self.access.local.addresses.choose(subnet, &used, &task.spec.membership).map(Some)
     }
 
     /// Creates the container, with its files. Returns its id.
@@ -314,7 +313,7 @@ impl TaskContainer {
         let followed = configs.follow_links_of_image(&*self.access.engine, &task.spec.image).await;
         self.mount_unless(followed, &mut configs);
         let creating = self.create_with(task, &secret, &configs, place, address);
-        let (created, ()) = tokio::join!(creating, self.announce(address));
+        let (created, ()) = tokio::join!(creating, self.announce(task, address));
         let mut container = created?;
 
         let mounted_before = configs.mounted.len();
@@ -413,16 +412,14 @@ impl TaskContainer {
         if self.access.local.is_fenced(&self.name) {
             return Err(anyhow!(FENCED).context(Interrupted));
         }
-        let started = self.start_container(&container, place.subnet).await;
+        let started = self.start_container(&container, task, place.subnet).await;
         self.follow(container, (address, chosen), task.spec.ports.clone(), started).await
     }
 
     /// Starts a container that exists, and fits its packets to the tunnels of this subnet.
-    async fn start_container(&self, container: &str, subnet: Subnet) -> Result<()> {
+    async fn start_container(&self, container: &str, task: &Expanded, subnet: Subnet) -> Result<()> {
         self.access.engine.start(container).await?;
-        let tables = self.access.tables.snapshot();
-        let service = tables.services.find(&self.service.id);
-        let mtu = service.and_then(|service| tables.mtu(&service.spec.membership, &self.access.local));
+        let mtu = self.access.tables.snapshot().mtu(&task.spec.membership, &self.access.local);
         if let Some(mtu) = mtu
             && let Err(error) = self.access.engine.limit_packets(container, subnet.gateway(), mtu).await
         {

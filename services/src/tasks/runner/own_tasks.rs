@@ -22,6 +22,7 @@ use crate::model::data::{Data, FENCE_DELAY_S, RESTART_GRACE_S_DEFAULT};
 use crate::model::document::{Document, Spec as _, login_name};
 use crate::model::mutants::Mutant;
 use crate::model::net::PublishedPort;
+use crate::model::network::{Membership, TaskNetworks};
 use crate::model::record::{STABLE_RUN_MS, TaskRecord, outdated};
 use crate::model::resources::Resources;
 use crate::model::service::{Mode, ServiceSpec};
@@ -90,6 +91,16 @@ impl OwnTask {
 
     pub(super) fn is_of(&self, (service, slot): &Slot) -> bool {
         self.service.name == *service && self.record.slot == *slot
+    }
+
+    /// That of its container. None: its service is gone.
+    fn membership(&self, tables: &Tables) -> Option<Arc<Membership>> {
+        let present = &tables.services.find(&self.service.id)?.spec.membership;
+        Some(match (&self.document, &self.record.networks) {
+            (Some(document), _) => Arc::clone(&document.spec.membership),
+            (None, Some(networks)) => Arc::new(present.within(networks)),
+            (None, None) => Arc::clone(present),
+        })
     }
 
     fn new(record: TaskRecord, service: ServiceRef, address: Option<IpAddr>) -> Self {
@@ -173,21 +184,22 @@ impl OwnTasks {
             let document = tables.services.with_id(&service.id).and_then(|present| spec_of(&tables, present, &record));
             if let Some(document) = document.as_ref().filter(|_| record.state.is_live()) {
                 record.host_ports = document.spec.host_ports();
+                record.networks = record.networks.or_else(|| TaskNetworks::of(&document.spec.membership));
             }
             let ports = ports_of(&tables, task, document.as_ref());
             let is_completed = record.data != task.record.data && !record.data.is_none()
                 || record.hostname != task.record.hostname
                 || record.host_ports != task.record.host_ports
+                || record.networks != task.record.networks
                 // gossipd 0.8.0 publishes the ports of the present spec.
                 || task.is_enabled && ports != task.ports;
             // The container of a task that was leaving may have ended.
             let is_unpublished = record.state == State::Running && is_completed || record.leaving.take().is_some();
             let address = task.addresses().next();
-            let held = address.zip(tables.services.find(&task.service_id));
-            let held = held.map(|(address, service)| {
-                Arc::new(self.access.local.addresses.hold(address, &service.spec.membership))
-            });
-            let own = OwnTask { held, is_unpublished, document, ports, ..OwnTask::new(record, service, address) };
+            let mut own = OwnTask { is_unpublished, document, ports, ..OwnTask::new(record, service, address) };
+            if let Some((address, membership)) = address.zip(own.membership(&tables)) {
+                own.held = Some(Arc::new(self.access.local.addresses.hold(address, &membership)));
+            }
             self.tasks.insert(task.name.clone(), own);
         }
     }
@@ -494,11 +506,10 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         let Some(own) = self.tasks.get_mut(id) else { return (None, Vec::new()) };
         (own.held, own.record.container) = (None, Some(container.to_owned()));
-        let Some(spec) = tables.services.find(&own.service.id).map(|document| &document.spec) else {
-            return (None, Vec::new());
-        };
-        let hold = || self.access.local.addresses.hold(address, &spec.membership);
-        ((!spec.membership.uses_host_network()).then(hold), own.ports.clone())
+        let Some(membership) = own.membership(&tables) else { return (None, Vec::new()) };
+        let hold = || self.access.local.addresses.hold(address, &membership);
+        let is_on_host = self.me.and_then(|me| tables.host_address(me)) == Some(address);
+        ((!is_on_host).then(hold), own.ports.clone())
     }
 
     /// This node has all that a claimed task needs.
@@ -514,6 +525,7 @@ impl OwnTasks {
         if let Some(own) = self.tasks.get_mut(id) {
             (own.record.hostname, own.document) = (hostname, Some(Arc::clone(document)));
             (own.record.host_ports, own.ports) = (document.spec.host_ports(), document.spec.ports.clone());
+            own.record.networks = TaskNetworks::of(&document.spec.membership);
             own.record.engine = (!document.spec.restart.after_success).then(|| self.access.engine.process()).flatten();
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }
