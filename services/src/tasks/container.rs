@@ -39,12 +39,14 @@ use super::fence::FENCED;
 use super::files::ReadyFiles;
 use super::listening::Listening;
 use super::mounted_files;
+use crate::blobs::exchange::has_sender;
 use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
 use crate::engine::api::Image;
 use crate::engine::containers::{Container, Health, Phase};
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
+use crate::model::document::Document;
 use crate::model::mutants::Mutant;
 use crate::model::net::Subnet;
 use crate::model::record::TaskRecord;
@@ -278,13 +280,36 @@ impl TaskContainer {
 
     /// Fetches the image, unless it is here.
     pub(crate) async fn ensure_image(&self, name: &str) -> Result<()> {
-        let login = match &self.login {
-            Some(reference) => {
-                secret_text(&self.access.blobs.wait_for("the login at the registry", reference, LOGIN_WAIT).await?)
+        let fetch =
+            |login| self.access.engine.ensure_image(Image { name, service: (&self.service.id, self.record.version), login });
+        let Some(reference) = &self.login else { return fetch(None).await };
+        let wait_for_login = |limit| self.access.blobs.wait_for("the login at the registry", reference, limit);
+
+        if !self.updates_tag(name) {
+            let limit = if has_sender(&self.access.tables.snapshot()) { LOGIN_WAIT } else { Duration::ZERO };
+            if let Ok(login) = wait_for_login(limit).await {
+                return fetch(secret_text(&login)).await;
             }
-            None => None,
+            // No manager has sent the login. The image may be here, or public, or this node may have a login of its own.
+            match fetch(None).await {
+                Ok(()) => return Ok(()),
+                Err(error) => tracing::warn!("task {}: without the login of its service: {error:#}", self.name),
+            }
+        }
+        let login = wait_for_login(LOGIN_WAIT).await?;
+        fetch(secret_text(&login)).await
+    }
+
+    /// Whether this task is part of an update to an image without a digest. The image with that tag on this node may be the old release.
+    fn updates_tag(&self, image: &str) -> bool {
+        let tables = self.access.tables.snapshot();
+        let service = tables.services.with_id(&self.service.id);
+        let is_updating = |service: &Document| {
+            service.version == self.record.version
+                && service.version > service.created_ms
+                && tables.past(service).updated_ms.is_none()
         };
-        self.access.engine.ensure_image(Image { name, service: (&self.service.id, self.record.version), login }).await
+        !image.contains('@') && service.is_some_and(|service| is_updating(service))
     }
 
     /// Chooses the address of the container in the subnet of this node. None: it has that of the node.
