@@ -35,7 +35,7 @@ pub(crate) struct Image<'a> {
     pub(crate) name: &'a str,
     /// The id of a service, and its version.
     pub(crate) service: (&'a str, u64),
-    /// The header for the registry that came with the service; otherwise the login of this machine counts.
+    /// The header for the registry that came with the service.
     pub(crate) login: Option<String>,
 }
 

@@ -2,6 +2,8 @@
 //!
 //! An image with a digest is fetched if it is missing. A tag may name another image tomorrow: it is fetched again by the first task of
 //! each version of a service on a node. If the registry does not answer, the present image does.
+//!
+//! The registry gets the login of the service. If it refuses that, as after the end of a CI job, it gets that of this machine, and then none.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,6 +28,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 const REFRESH_RETRY: Duration = Duration::from_secs(60);
 /// The registry of images without a host.
 const DEFAULT_REGISTRY: &str = "https://index.docker.io/v1/";
+/// Its other names.
+const DEFAULT_HOSTS: [&str; 4] = ["docker.io", "registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com"];
 
 /// The last version of a service whose tag was looked up, when, and whether the registry has answered.
 type LookUp = (u64, Instant, bool);
@@ -49,7 +53,7 @@ impl Fetched {
 
 impl Docker {
     /// Fetches an image for this version of a service, unless the right one is here. `login`: the header for the registry that came with the
-    /// service; otherwise that of this machine counts.
+    /// service.
     ///
     /// # Errors
     /// The registry's message, if there is no such image here.
@@ -59,7 +63,7 @@ impl Docker {
             return Ok(());
         }
         let first = if is_here { REFRESH_TIMEOUT } else { PULL_TIMEOUT };
-        let pulled = self.pull(image, &login_header(image, login), first).await;
+        let pulled = self.pull_with_any(image, &login_headers(image, login, own_login(image)), first).await;
         self.fetched.record(version, pulled.is_ok());
         match pulled {
             Err(error) if is_here => {
@@ -81,8 +85,26 @@ impl Docker {
 
     /// Whether the registry of an image says that it has the image. `login`: see [`Docker::fetch_image`].
     pub(crate) async fn registry_has(&self, image: &str, login: Option<String>) -> bool {
-        let (path, login) = (format!("/distribution/{image}/json"), login_header(image, login));
-        self.send_within(REFRESH_TIMEOUT, "GET", &path, &login, &[]).await.is_ok_and(|answer| answer.status == 200)
+        let path = format!("/distribution/{image}/json");
+        for login in login_headers(image, login, own_login(image)) {
+            match self.send_within(REFRESH_TIMEOUT, "GET", &path, &login, &[]).await.and_then(Answer::json) {
+                Err(error) if is_refusal(&format!("{error:#}")) => {}
+                answer => return answer.is_ok(),
+            }
+        }
+        false
+    }
+
+    /// Tries one login after the other, while the registry refuses them.
+    async fn pull_with_any(&self, image: &str, logins: &[String], first: Duration) -> Result<()> {
+        let mut refusal = None;
+        for login in logins {
+            match self.pull(image, login, first).await {
+                Err(error) if is_refusal(&format!("{error:#}")) => refusal = refusal.or(Some(error)),
+                pulled => return pulled,
+            }
+        }
+        refusal.map_or(Ok(()), Err)
     }
 
     /// `first`: time limit of the first word from the registry.
@@ -111,11 +133,43 @@ impl Docker {
     }
 }
 
-/// The header line with the login of a service, or else with that of this machine.
-fn login_header(image: &str, of_service: Option<String>) -> String {
+/// The header lines to try, in their order. The last one is empty.
+fn login_headers(image: &str, of_service: Option<String>, own: Option<String>) -> Vec<String> {
     // Earlier versions have stored what clients without a login send.
-    let login = of_service.filter(|login| is_login(login)).or_else(|| own_login(image));
-    login.map(|login| format!("X-Registry-Auth: {login}\r\n")).unwrap_or_default()
+    let of_service = of_service.filter(|login| is_login(login) && is_for_registry(login, image));
+    let lines = of_service.into_iter().chain(own).map(|login| format!("X-Registry-Auth: {login}\r\n"));
+    lines.chain([String::new()]).collect()
+}
+
+/// Whether an error of a pull says that the registry wants another login. Registries and engines each have their own words.
+pub(crate) fn is_refusal(error: &str) -> bool {
+    let error = error.to_ascii_lowercase();
+    let words = ["unauthorized", "authorization", "authentication", "credentials", "forbidden", "access denied", "denied:"];
+    words.iter().any(|word| error.contains(word))
+}
+
+/// A service keeps its login when an update names an image of another registry, and the engine would send it there.
+fn is_for_registry(login: &str, image: &str) -> bool {
+    let login = decode_login(login).unwrap_or_default();
+    let server = text(field(&login, "serveraddress"));
+    server.is_empty() || plain_host(server) == plain_host(registry_of(image))
+}
+
+/// The same text for all names of a registry.
+fn plain_host(registry: &str) -> String {
+    let host = host_of(registry).trim_end_matches(":443").to_ascii_lowercase();
+    if DEFAULT_HOSTS.contains(&host.as_str()) { host_of(DEFAULT_REGISTRY).to_owned() } else { host }
+}
+
+fn registry_of(image: &str) -> &str {
+    let host = image.split_once('/').map(|(host, _)| host);
+    let host = host.filter(|host| host.contains(['.', ':']) || *host == "localhost");
+    host.filter(|host| !["docker.io", "index.docker.io"].contains(host)).unwrap_or(DEFAULT_REGISTRY)
+}
+
+fn decode_login(header: &str) -> Option<Value> {
+    let decoded = URL_SAFE.decode(header).or_else(|_| STANDARD.decode(header));
+    serde_json::from_slice(&decoded.or_else(|_| URL_SAFE_NO_PAD.decode(header)).ok()?).ok()
 }
 
 /// The error in a step of a pull. Later engines leave `error` out.
@@ -126,13 +180,11 @@ fn error_of(step: &Value) -> Option<&str> {
 
 /// Whether a value of `X-Registry-Auth` has a login. Clients without one send an object without names, such as `{}`.
 pub(crate) fn is_login(header: &str) -> bool {
-    let decoded = URL_SAFE.decode(header).or_else(|_| STANDARD.decode(header));
-    let decoded = decoded.or_else(|_| URL_SAFE_NO_PAD.decode(header)).unwrap_or_default();
     let fields = ["username", "auth", "identitytoken", "registrytoken"];
-    match serde_json::from_slice::<Value>(&decoded) {
-        Ok(login) => fields.iter().any(|name| !text(field(&login, name)).is_empty()),
+    match decode_login(header) {
+        Some(login) => fields.iter().any(|name| !text(field(&login, name)).is_empty()),
         // The engine says what is wrong with it.
-        Err(_) => !header.is_empty(),
+        None => !header.is_empty(),
     }
 }
 
@@ -151,9 +203,7 @@ fn own_login(image: &str) -> Option<String> {
 }
 
 fn registry_auth(config: &Value, image: &str) -> Option<String> {
-    let host = image.split_once('/').map(|(host, _)| host);
-    let host = host.filter(|host| host.contains(['.', ':']) || *host == "localhost");
-    let registry = host.filter(|host| !["docker.io", "index.docker.io"].contains(host)).unwrap_or(DEFAULT_REGISTRY);
+    let registry = registry_of(image);
     let stored = config.get("auths")?.as_object()?;
     let same_host = || stored.iter().find(|(key, _)| host_of(key) == host_of(registry)).map(|(_, login)| login);
     let stored = stored.get(registry).or_else(same_host)?;
@@ -191,6 +241,41 @@ mod tests {
             json!({ "username": "bob", "password": "", "identitytoken": "t1", "serveraddress": DEFAULT_REGISTRY });
         for image in ["redis:3.0.6", "shop/web", "docker.io/shop/web:1", "docker.io/library/redis"] {
             assert_eq!(login(image), Some(of_default.clone()), "{image}");
+        }
+    }
+
+    #[test]
+    fn login_of_a_service_comes_first_and_goes_only_to_its_own_registry() {
+        for (server, image, is_sent) in [
+            ("r.example", "r.example/web", true),
+            ("https://R.example:443/v2/", "r.example/web", true),
+            ("", "r.example/web", true),
+            (DEFAULT_REGISTRY, "shop/web", true),
+            ("docker.io", "redis", true),
+            ("r.example", "r.example:5000/web", false),
+            ("r.example", "shop/web", false),
+            (DEFAULT_REGISTRY, "r.example/web", false),
+        ] {
+            let login = URL_SAFE.encode(json!({ "username": "ann", "serveraddress": server }).to_string());
+            let mut expected = vec![format!("X-Registry-Auth: {login}\r\n"), "X-Registry-Auth: own\r\n".to_owned(), String::new()];
+            expected.drain(..usize::from(!is_sent));
+            assert_eq!(login_headers(image, Some(login), Some("own".to_owned())), expected, "{server} {image}");
+        }
+    }
+
+    #[test]
+    fn only_a_refusal_leads_to_the_next_login() {
+        for (error, expected) in [
+            ("Head \"https://r.example/v2/web/manifests/1\": no basic auth credentials", true),
+            ("unauthorized: incorrect username or password", true),
+            ("denied: Your authorization token has expired", true),
+            ("pull access denied for web, repository does not exist or may require 'docker login'", true),
+            ("unexpected status from HEAD request: 403 Forbidden", true),
+            ("manifest for web:2 not found: manifest unknown", false),
+            ("the registry does not answer", false),
+            ("open /var/lib/docker/tmp/x: permission denied", false),
+        ] {
+            assert_eq!(is_refusal(error), expected, "{error}");
         }
     }
 

@@ -44,6 +44,7 @@ use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
 use crate::engine::api::Image;
 use crate::engine::containers::{Container, Health, Phase};
+use crate::engine::images::is_refusal;
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
 use crate::model::document::Document;
@@ -288,7 +289,7 @@ impl TaskContainer {
         if !self.updates_tag(name) {
             let limit = if has_sender(&self.access.tables.snapshot()) { LOGIN_WAIT } else { Duration::ZERO };
             if let Ok(login) = wait_for_login(limit).await {
-                return fetch(secret_text(&login)).await;
+                return fetch(secret_text(&login)).await.map_err(|error| self.with_remedy(error));
             }
             // No manager has sent the login. The image may be here, or public, or this node may have a login of its own.
             match fetch(None).await {
@@ -297,7 +298,16 @@ impl TaskContainer {
             }
         }
         let login = wait_for_login(LOGIN_WAIT).await?;
-        fetch(secret_text(&login)).await
+        fetch(secret_text(&login)).await.map_err(|error| self.with_remedy(error))
+    }
+
+    /// The error of a pull with the login of the service. The remedy comes first, as long errors are cut.
+    fn with_remedy(&self, error: anyhow::Error) -> anyhow::Error {
+        if !is_refusal(&format!("{error:#}")) {
+            return error;
+        }
+        let name = &self.service.name;
+        error.context(format!("the registry refuses the login ('docker service update --with-registry-auth {name}' renews it)"))
     }
 
     /// Whether this task is part of an update to an image without a digest. The image with that tag on this node may be the old release.

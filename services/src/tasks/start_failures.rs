@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::engine::images::is_refusal;
 use crate::model::problem::{Kind, Problem, printable};
 
 /// Longest reason in a report, in characters.
@@ -50,12 +51,14 @@ impl StartFailures {
     /// The finding. `is_present`: whether a service has this version.
     pub(crate) fn problem(&mut self, is_present: impl Fn(&str, u64) -> bool) -> Option<Problem> {
         self.reasons.retain(|service, (version, _)| is_present(service, *version));
-        let service = self.reasons.keys().next()?;
-        Some(Problem::new(
-            Kind::Tasks,
-            self.text()?,
-            format!("'gossipctl service ps {service}' shows where they run instead"),
-        ))
+        let (service, (_, reason)) = self.reasons.first_key_value()?;
+        let look = format!("'gossipctl service ps {service}' shows where they run instead");
+        let remedy = if is_refusal(reason) {
+            format!("check the name of the image; to renew its login, run 'docker login' on a manager, and 'docker service update --with-registry-auth {service}'; {look}")
+        } else {
+            look
+        };
+        Some(Problem::new(Kind::Tasks, self.text()?, remedy))
     }
 }
 
