@@ -134,13 +134,16 @@ fn wanted(tables: &Tables) -> BTreeMap<String, Kind> {
     configs.into_iter().chain(blobs(&tables.secrets, Kind::Secret, &is_needed)).collect()
 }
 
-/// Whether a worker has a live task that uses a secret, on a node that the service may use.
+/// Whether a worker has a live task that uses a secret, on a node that the service may use. While an update is held up, that can
+/// be a secret of the previous spec.
 fn may_have(tables: &Tables, node: NodeId, secret: &Document<FileSpec>) -> bool {
     let Some(member) = tables.members.get(node) else { return false };
-    let live = tables.tasks_on(node).filter(|task| task.record.state.is_live());
-    let mut services =
-        live.filter_map(|task| tables.services.find(&task.service_id)).filter(|service| uses(service, secret));
-    services.any(|service| service.spec.placement.allows(member, Rules::V2))
+    let mut live = tables.tasks_on(node).filter(|task| task.record.state.is_live());
+    let allows = |service: &Document| uses(service, secret) && service.spec.placement.allows(member, Rules::V2);
+    live.any(|task| {
+        let Some(service) = tables.services.find(&task.service_id) else { return false };
+        allows(service) || task.record.is_fallback && tables.former(service).is_some_and(|(former, _)| allows(&former))
+    })
 }
 
 /// What the other nodes lack: the node, the hash and the kind.

@@ -376,6 +376,11 @@ impl<T: Spec> Documents<T> {
         })
     }
 
+    /// The [rules](Document::rules) of the previous content of a document.
+    pub(crate) fn previous_rules(&self, name: &str) -> Option<u16> {
+        Some(self.head(name)?.0.previous?.rules)
+    }
+
     /// The name of a document with this id whose text has not been read.
     fn unread_name(&self, id: &str) -> Option<&String> {
         self.unread.iter().find(|name| self.has_name(name) && self.head(name).is_some_and(|(head, _)| head.id == id))

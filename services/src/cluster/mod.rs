@@ -8,6 +8,7 @@
 //! | [`tasks`] | the tasks of all nodes, from their endpoints |
 //! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
 //! | [`folders`] | which local folders a singleton stays with |
+//! | [`former`] | the previous spec of a service whose update has not ended |
 //! | [`kept_networks`] | the networks that old tasks keep |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
@@ -21,6 +22,7 @@ pub(crate) mod conflicts;
 pub(crate) mod daemon;
 pub(crate) mod documents;
 mod folders;
+mod former;
 mod kept_networks;
 pub(crate) mod index;
 pub(crate) mod pasts;
@@ -349,6 +351,7 @@ impl Tables {
             service.rival_ports = others.flat_map(|other| other.spec.host_ports()).collect();
         }
         add_folders(&mut service, &spec, Version::of(document), self.folders(document));
+        service.starts_first = self.starts_first(document);
         Service { reaching, cuts: document.cuts.clone(), past: self.past(document), ..service }
     }
 

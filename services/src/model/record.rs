@@ -86,6 +86,12 @@ pub(crate) struct TaskRecord {
     /// See [`Task::is_deferred`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deferred: bool,
+    /// See [`Task::may_return`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_return: bool,
+    /// See [`Task::is_fallback`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_fallback: bool,
     /// See [`Task::runs`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) runs: Option<u64>,
@@ -165,6 +171,12 @@ impl TaskRecord {
             is_move: self.is_move && state != State::Running,
             ..self
         }
+    }
+
+    /// Whether its program may have run. An interrupted start can leave a container that the record does not name.
+    pub(crate) fn may_have_run(&self) -> bool {
+        let is_interrupted = self.state == State::Shutdown && self.error.is_some() && !self.is_deferred;
+        self.container.is_some() || self.state.has_begun() || is_interrupted && self.runs.is_some()
     }
 
     /// Whether the task can keep a task of another service from a node, or draw it there.

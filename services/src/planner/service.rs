@@ -146,6 +146,8 @@ pub(crate) fn planned_service<'a>(
         shares_data: spec.mode != Mode::Global && shares_data(spec, version),
         is_exclusive: is_exclusive(spec, version),
         runs_alone: false,
+        starts_first: false,
+        former: None,
         drain_stops_first: false,
         fenced_within_ms: None,
         folders: Folders::default(),

@@ -1,17 +1,18 @@
 //! Slots without a task, and why they wait. The planner knows the reason; this module has the words.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
 use super::pending_ids::Place;
 use super::{Listing, TaskStatus, desired};
 use crate::cluster::ListedTask;
-use crate::model::document::Document;
+use crate::model::document::{Document, Spec as _};
 use crate::model::past::Run;
-use crate::model::service::Mode;
+use crate::model::service::{Mode, ServiceSpec};
 use crate::model::task::{State, TaskName};
-use crate::planner::plan::{Refusal, Service, Unplaced, homes, refusal_of, unplaced};
+use crate::planner::clock::Clock;
+use crate::planner::plan::{Refusal, Service, Unplaced, View, fallbacks, homes, refusal_of, unplaced};
 use crate::planner::service::Version;
 
 /// Why a slot has no task after an end without an error.
@@ -109,6 +110,29 @@ impl Listing {
         })
     }
 
+    /// The places that would go on with the previous spec if it could start, each with the reason.
+    fn blocked_fallbacks(&self, document: &Document) -> BTreeMap<Place, String> {
+        let mut blocked = BTreeMap::new();
+        let previous = document.previous.as_ref().filter(|_| self.tables.may_fall_back(document));
+        let Some(part) = previous.and_then(|previous| self.tables.removed_part(&ServiceSpec::parse(previous))) else {
+            return blocked;
+        };
+        let reason = format!("waits: {part} of its previous spec was removed, and its update does not go on; deploy a corrected spec");
+
+        // This view has no times, so each new task that does not serve counts as stuck.
+        let clock = Clock::at(u64::MAX / 2);
+        let view = View { clock: &clock, ..self.planner.view() };
+        // A user with read access cannot tell which fingerprint is that of the previous spec.
+        let old = self.recorded(document).filter(|task| task.record.version < document.version);
+        for runs in BTreeSet::from_iter(old.filter_map(|task| task.record.runs)) {
+            let Some(former) = self.tables.former_running(document, runs) else { continue };
+            let former = Some(self.tables.planned_former(&former, runs, self.tables.members.iter()));
+            let places = fallbacks(view, &Service { former, ..self.placed(document) });
+            blocked.extend(places.into_iter().map(|place| (place, reason.clone())));
+        }
+        blocked
+    }
+
     /// Why a slot has no task. `unplaced`: see [`Listing::why_unplaced`].
     fn why_empty(&self, document: &Document, service: &Service, slot: u32, unplaced: Option<&String>) -> String {
         if let Some(other) = self.unheard_node() {
@@ -156,7 +180,10 @@ impl Listing {
         let service = self.planned(document);
         let is_present = |task: &&ListedTask| task.record.version == document.version || task.record.state.is_live();
         let busy: BTreeSet<_> = self.recorded(document).filter(is_present).map(|task| task.node).collect();
-        let takes_task = |node: &NodeId| refusal_of(self.planner.view(), &service, *node).is_none();
+        let blocked = self.blocked_fallbacks(document);
+        let takes_task = |node: &NodeId| {
+            refusal_of(self.planner.view(), &service, *node).is_none() && !blocked.contains_key(&(0, Some(*node)))
+        };
         service.eligible.iter().copied().filter(|node| !busy.contains(node)).filter(takes_task).collect()
     }
 
@@ -164,6 +191,7 @@ impl Listing {
     pub(super) fn unrecorded(&self, document: &Document) -> Vec<TaskStatus<'static>> {
         let (service, finished) = (self.planned(document), self.finished(document));
         let live = || self.recorded(document).filter(|task| task.record.state.is_live() && self.counts(task));
+        let blocked = self.blocked_fallbacks(document);
         let Mode::Replicated(replicas) = service.mode else {
             let has_task = |node| live().chain(finished.iter().copied()).any(|task: &ListedTask| task.node == node);
             let reason = |node| match refusal_of(self.planner.view(), &service, node) {
@@ -172,7 +200,7 @@ impl Listing {
                 Some(Refusal::EarlierAgent) => Some(needs_upgrade(&service)),
                 Some(Refusal::NoRoom) => Some("insufficient resources on its node".to_owned()),
                 // Clients count the nodes of a job once.
-                None => service.job.is_some().then(String::new),
+                None => blocked.get(&(0, Some(node))).cloned().or_else(|| service.job.is_some().then(String::new)),
             };
             let free = service.eligible.iter().copied().filter(|node| !has_task(*node));
             return free
@@ -187,12 +215,9 @@ impl Listing {
         let closed = runs().filter(|(slot, run)| **run == Run::Complete || !is_live(**slot)).map(|(slot, _)| *slot);
         let empty = open_slots(&service, replicas, &closed.chain(finished.iter().copied()).collect()).into_iter();
         let waiting = empty.filter(|slot| !is_live(*slot)).map(|slot| {
-            self.without_record(
-                document,
-                (slot, None),
-                "pending",
-                self.why_empty(document, &service, slot, unplaced.as_ref()),
-            )
+            let reason = blocked.get(&(slot, None)).cloned();
+            let reason = reason.unwrap_or_else(|| self.why_empty(document, &service, slot, unplaced.as_ref()));
+            self.without_record(document, (slot, None), "pending", reason)
         });
         let is_run = |task: &&ListedTask| {
             task.record.version == document.version && document.cuts.spare(task.record.slot, task.record.cut)
@@ -219,9 +244,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::model::document::Spec as _;
     use crate::model::protocol::Rules;
-    use crate::model::service::ServiceSpec;
     use crate::planner::service::planned_service;
 
     #[test]

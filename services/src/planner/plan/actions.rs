@@ -20,6 +20,8 @@ pub(crate) enum Reason {
 pub(crate) enum Action {
     /// Publish a claim for a slot. `is_move`: a task on another node serves it.
     Claim { slot: u32, rank: i32, is_move: bool },
+    /// Publish a claim for a task with the former spec.
+    ClaimFallback { slot: u32, rank: i32 },
     /// Get the image and the files of a claimed task.
     Prepare { task: String },
     /// Start the container of a claimed task.
@@ -38,7 +40,7 @@ impl Action {
     /// The task of this node that it changes.
     pub(crate) fn task(&self) -> Option<&str> {
         match self {
-            Self::Claim { .. } => None,
+            Self::Claim { .. } | Self::ClaimFallback { .. } => None,
             Self::Prepare { task }
             | Self::Start { task }
             | Self::Keep { task }

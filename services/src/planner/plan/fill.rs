@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gossipd::record::NodeId;
 
 use super::setbacks::Setbacks;
+use super::update::Place;
 use super::{Action, Planner, STABLE_MS, Task, of_slot};
 use crate::model::ids::fnv1a;
 use crate::model::mutants::Mutant;
@@ -121,7 +122,7 @@ impl Planner<'_> {
         let mut slots = self.slots();
         slots.retain(|slot| {
             let is_due = || self.is_due(self.ended_in(*slot));
-            !self.in_slot(*slot).any(holds) && !self.has_run(*slot) && is_due() && self.may_fill(*slot)
+            !self.in_slot(*slot).any(holds) && !self.has_run(*slot) && is_due() && self.may_fill(*slot) && self.fills(Place { slot: *slot, node: None })
         });
         slots.sort_by_key(|slot| self.home(*slot).node().is_none());
         slots
@@ -218,7 +219,8 @@ impl Planner<'_> {
         let ended = self.ended.iter().copied().filter(|task| task.node == view.me);
         let may_start = view.may_start(service, view.me) && self.has_room(view.me);
         let is_informed = view.is_complete || view.is_still() && self.may_start_alone(0);
-        if is_informed && is_missing && may_start && !self.has_run_on(view.me) && self.is_due(ended) {
+        let fills = || self.fills(Place { slot: 0, node: Some(view.me) });
+        if is_informed && is_missing && may_start && fills() && !self.has_run_on(view.me) && self.is_due(ended) {
             self.actions.push(Action::Claim { slot: 0, rank: 0, is_move: false });
         }
     }

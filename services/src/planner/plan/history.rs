@@ -30,6 +30,10 @@ enum Fact {
     End,
     /// The spec with which the slot goes on while its update waits.
     FormerSpec,
+    /// The slot may [go on](super::fallback) with the former spec, or the update has stopped its task.
+    Fallback { may_return: bool },
+    /// A later spec has run in the slot.
+    Successor,
     /// The failures in a row, and the begin of the restart delay.
     Failure,
     /// The slot has done its work, or has had its only run.
@@ -100,7 +104,10 @@ fn facts(service: &Service, task: &Task, server: Option<NodeId>, failed_version:
     let has_failed = service.fails_attempt(task.state, task.failures, task.served_ms);
     let is_setback = task.is_move && is_unwanted || task.is_deferred && !is_served;
     let has_volumes = service.has_homes() && task.has_container && !task.data.volumes.is_empty();
+    let former = service.former.as_deref();
     let all = [
+        (Fact::Fallback { may_return: task.may_return }, !is_served && former.is_some_and(|former| former.has(task))),
+        (Fact::Successor, former.is_some_and(|former| former.is_followed_by(task))),
         (Fact::End, !is_served && !task.is_move),
         (Fact::FormerSpec, !is_served && task.runs.is_some() && service.volumes.is_some()),
         (Fact::Failure, is_attempt && is_unwanted),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::{Availability, NodeId};
 
+use super::Former;
 use crate::model::cuts::Cuts;
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
@@ -83,6 +84,10 @@ pub(crate) struct Service {
     pub(crate) is_exclusive: bool,
     /// The service is a [singleton](crate::model::singleton), and its user has not asked for `start-first`.
     pub(crate) runs_alone: bool,
+    /// The new task of an update starts beside the old task.
+    pub(crate) starts_first: bool,
+    /// What its slots go on with while its update is held up.
+    pub(crate) former: Option<Box<Former>>,
     /// Its user has asked for `stop-first`.
     pub(crate) drain_stops_first: bool,
     /// Each slot is the only writer of shared data. The value is [`Data::fenced_within_ms`] for a node with default settings.
@@ -129,6 +134,8 @@ impl Service {
             shares_data: false,
             is_exclusive: false,
             runs_alone: false,
+            starts_first: false,
+            former: None,
             drain_stops_first: false,
             fenced_within_ms: None,
             runs: None,
@@ -194,6 +201,8 @@ pub(crate) struct Task {
     pub(crate) earlier_ms: u64,
     /// When its node has created it, by that node's clock.
     pub(crate) created_ms: u64,
+    /// When its state has begun, by that clock.
+    pub(crate) at_ms: u64,
     /// 0 for an original, 1 for a substitute, less for a task that moved there to balance the nodes.
     pub(crate) rank: i32,
     /// Failures in a row in its slot, with its own. For a move: on its node.
@@ -206,6 +215,12 @@ pub(crate) struct Task {
     pub(crate) is_ready: bool,
     /// Its container has started, or may have.
     pub(crate) has_container: bool,
+    /// See [`TaskRecord::may_have_run`].
+    pub(crate) may_have_run: bool,
+    /// No update has stopped it, so its slot may start its spec again. gossipd 0.10.0 does not tell.
+    pub(crate) may_return: bool,
+    /// It has the [former spec](Former), and was created while the update was held up.
+    pub(crate) is_fallback: bool,
     /// The platform has kept it from starting: no manager could send its secrets, or a disk is full. That is no failure, but another node may do better.
     pub(crate) is_deferred: bool,
     /// The [`fingerprint`](crate::model::equality::fingerprint) of the spec that it runs.
@@ -228,6 +243,7 @@ impl Task {
             since_ms: 0,
             earlier_ms: 0,
             created_ms: record.created_ms,
+            at_ms: record.at_ms,
             rank: record.rank,
             failures: record.failures,
             served_ms: record.served_ms,
@@ -236,6 +252,9 @@ impl Task {
             cut: record.cut,
             is_deferred: record.is_deferred,
             has_container: record.container.is_some(),
+            may_have_run: record.may_have_run(),
+            may_return: record.may_return,
+            is_fallback: record.is_fallback,
             runs: record.runs,
             reserved: record.reserved.clone(),
             host_ports: record.host_ports.clone(),

@@ -51,6 +51,8 @@
 //!     wait for that ([`Data::fenced_within_ms`](crate::model::data::Data::fenced_within_ms)).
 //! 21. **Local folders** ([`Service::folders`]): once a singleton has written to a folder on the disk of its machine, slot 1 starts there, or
 //!     waits. Its running task stays on a drained node. It follows the constraints to a node whose folder has files.
+//! 22. **While an update is paused or stuck**, a slot whose old task it has not stopped gets tasks of the former spec ([`fallback`]). A slot
+//!     whose old task it has stopped does so only if no new container has started there, which may have migrated the data.
 //!
 //! # Versions
 //! Nodes that disagree over a rule leave slots empty, or fill them twice. So a changed rule needs a new agent number, and applies when all
@@ -80,6 +82,7 @@ use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
 
 mod actions;
+mod fallback;
 mod fill;
 mod groups;
 mod history;
@@ -100,6 +103,7 @@ mod update;
 mod view;
 
 pub(crate) use self::actions::{Action, Reason};
+pub(crate) use self::fallback::{Former, fallbacks};
 pub(crate) use self::fill::Assigned;
 pub(crate) use self::history::{History, history};
 pub(crate) use self::inputs::{Job, Node, Service, Task};
@@ -109,7 +113,7 @@ pub(crate) use self::runs::past;
 pub(crate) use self::side::Side;
 pub(crate) use self::storage::{Obstacle, hold_ms, homes, kept_apart, obstacles, remarks};
 pub(crate) use self::tasks::{OfService, Tasks};
-use self::update::Progress;
+use self::update::{Place, Progress};
 pub(crate) use self::view::{EXCLUSIVE_GRACE_MS, View, reaches_half};
 
 /// How long nothing else has to change until a substitute gives way to the original, or until tasks are rebalanced, in milliseconds.
@@ -131,6 +135,10 @@ struct Planner<'a> {
     progress: OnceCell<Progress>,
     /// Whether each node refuses a further task.
     is_refused: OnceCell<bool>,
+    /// See [`Planner::fallbacks`].
+    fallbacks: OnceCell<BTreeSet<Place>>,
+    /// The places that this planner fills, if it is that of a former spec.
+    only: Option<BTreeSet<Place>>,
     actions: Vec<Action>,
     /// The nodes that should claim a slot.
     turns: BTreeSet<NodeId>,
@@ -141,6 +149,8 @@ struct Planner<'a> {
 pub(crate) struct Plan {
     /// What this node does.
     pub(crate) actions: Vec<Action>,
+    /// What it does with the [former spec](Service::former).
+    pub(crate) fallbacks: Vec<Action>,
     /// The tasks of this node whose actions wait.
     pub(crate) delays: Vec<(String, Delay)>,
     /// The other nodes that should begin a task now.
@@ -151,13 +161,16 @@ pub(crate) struct Plan {
 
 /// Applies all rules to a service.
 pub(crate) fn decide(view: View<'_>, own: &OwnNode, service: &Service, assigned: &mut Assigned) -> Plan {
-    let (actions, turns) = propose(view, service, assigned);
-    let is_busy = !actions.is_empty() || !turns.is_empty();
-    Plan { turns, is_busy, ..own.admit(actions) }
+    let Plan { actions, fallbacks, turns, .. } = propose(view, service, assigned);
+    let is_busy = !actions.is_empty() || !fallbacks.is_empty() || !turns.is_empty();
+    let mut plan = own.admit(actions);
+    let former = own.admit(fallbacks);
+    plan.delays.extend(former.delays);
+    Plan { fallbacks: former.actions, turns, is_busy, ..plan }
 }
 
 /// The actions and the turns that follow from what all nodes know.
-fn propose(view: View<'_>, service: &Service, assigned: &mut Assigned) -> (Vec<Action>, BTreeSet<NodeId>) {
+fn propose(view: View<'_>, service: &Service, assigned: &mut Assigned) -> Plan {
     let mut planner = Planner::new(view, service);
     match service.mode {
         Mode::Replicated(replicas) => {
@@ -168,15 +181,16 @@ fn propose(view: View<'_>, service: &Service, assigned: &mut Assigned) -> (Vec<A
         Mode::Global => planner.run_here(),
     }
     planner.keep_own();
+    let fallbacks = planner.fall_back(assigned);
     let mut turns = &planner.turns | &planner.updating_nodes();
     turns.remove(&view.me);
-    (planner.actions, turns)
+    Plan { actions: planner.actions, fallbacks, turns, ..Plan::default() }
 }
 
 /// What this node does for a service if nothing delays it.
 #[cfg(test)]
 pub(crate) fn plan(view: View<'_>, service: &Service) -> Vec<Action> {
-    propose(view, service, &mut Assigned::new()).0
+    propose(view, service, &mut Assigned::new()).actions
 }
 
 /// Whether the update of a service is under way: tasks of the earlier version run, or it has begun (`has_begun`), and
@@ -236,6 +250,8 @@ impl<'a> Planner<'a> {
             homes: OnceCell::new(),
             progress: OnceCell::new(),
             is_refused: OnceCell::new(),
+            fallbacks: OnceCell::new(),
+            only: None,
             actions: Vec::new(),
             turns: BTreeSet::new(),
         }

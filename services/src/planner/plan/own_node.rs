@@ -127,7 +127,7 @@ impl OwnNode {
             Action::Stop { .. } => None,
             _ if task.is_busy => Some(Delay::Busy),
             Action::Start { .. } | Action::Update { .. } | Action::Restart { .. } => self.delay_of_start(task),
-            Action::Claim { .. } | Action::Prepare { .. } | Action::Keep { .. } => None,
+            Action::Claim { .. } | Action::ClaimFallback { .. } | Action::Prepare { .. } | Action::Keep { .. } => None,
         }
     }
 

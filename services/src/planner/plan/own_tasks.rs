@@ -18,9 +18,13 @@ impl<'a> Planner<'a> {
     pub(super) fn keep_own(&mut self) {
         let me = self.view.me;
         for task in self.live.clone().into_iter().filter(|task| task.node == me) {
-            if let Some(action) = self.next_step(task) {
-                self.actions.push(action);
-            }
+            let action = match task.state {
+                _ if self.is_starting_fallback(task) => None,
+                // The update goes on.
+                State::Claimed if task.is_fallback => stop(task, Reason::ClaimLost),
+                _ => self.next_step(task),
+            };
+            self.actions.extend(action);
         }
     }
 
@@ -52,7 +56,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn next_step(&self, task: &Task) -> Option<Action> {
+    pub(super) fn next_step(&self, task: &Task) -> Option<Action> {
         if self.service.job.is_some() && task.version < self.service.version {
             return stop(task, Reason::Outdated);
         }

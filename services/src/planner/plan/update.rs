@@ -12,8 +12,8 @@ use crate::model::task::State;
 /// A slot, or a node of a global service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
-    slot: u32,
-    node: Option<NodeId>,
+    pub(super) slot: u32,
+    pub(super) node: Option<NodeId>,
 }
 
 impl Place {
@@ -32,7 +32,7 @@ pub(super) struct Progress {
 }
 
 impl<'a> Planner<'a> {
-    fn live_at(&self, place: Place) -> impl Iterator<Item = &'a Task> {
+    pub(super) fn live_at(&self, place: Place) -> impl Iterator<Item = &'a Task> {
         self.in_slot(place.slot).filter(move |task| place.has(task))
     }
 
@@ -129,7 +129,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether no node would take a task for an empty place.
-    fn has_no_node(&self, place: Place) -> bool {
+    pub(super) fn has_no_node(&self, place: Place) -> bool {
         let all_refuse = || self.view.nodes.keys().all(|node| self.refusal(*node).is_some());
         place.node.map_or_else(|| *self.is_refused.get_or_init(all_refuse), |node| self.refusal(node).is_some())
     }
@@ -168,7 +168,7 @@ impl<'a> Planner<'a> {
                     let (new, old): (Vec<_>, Vec<_>) = tasks.partition(|task| task.version == service.version);
                     is_through(place) && (old.is_empty() || new.into_iter().any(|task| self.serves(task)))
                 }
-                None => is_through(place) || self.waits(place.slot) || self.has_no_node(*place),
+                None => is_through(place) || self.waits(place.slot) || self.has_no_node(*place) && self.fills(*place),
             }
         };
         let places = self.places();
@@ -211,7 +211,7 @@ impl<'a> Planner<'a> {
         view.has_missed_turn(service, task.node) && may_overlap && self.awaits_update(task)
     }
 
-    fn place_of(&self, task: &Task) -> Place {
+    pub(super) fn place_of(&self, task: &Task) -> Place {
         Place { slot: task.slot, node: (self.service.mode == Mode::Global).then_some(task.node) }
     }
 

@@ -258,8 +258,10 @@ impl Decisions {
             let Some(mut service) = sources.service(document, &self.memory) else { continue };
             let id = &document.id;
             let view = View { clock: &Clock::at(clock.now_ms()), ..view };
+            let former = sources.add_former(document, &mut service);
             if document.version > document.created_ms && service.job.is_none() && ends_update(view, &service) {
                 service.past.updated_ms = Some(now_unix_ms().max(1));
+                service.former = None;
             }
             let noted = self.memory.keep(tables, document, &service.past, writer);
             decided.registers.extend(noted.into_iter().map(|(name, value)| (name, Some(value))));
@@ -274,9 +276,10 @@ impl Decisions {
                 self.problems.set_old();
             }
 
-            let Plan { actions, delays, turns, is_busy } = decide(view, node, &service, &mut assigned);
+            let Plan { actions, fallbacks, delays, turns, is_busy } = decide(view, node, &service, &mut assigned);
             decided.delays.extend(delays);
             decided.actions.extend(actions.into_iter().map(|action| (Some(Arc::clone(document)), action)));
+            decided.actions.extend(fallbacks.into_iter().map(|action| (former.clone(), action)));
             if view.is_complete {
                 decided.turns.extend(turns.into_iter().map(|node| (node, id.clone())));
             }
@@ -334,6 +337,15 @@ impl Sources<'_> {
         memory.recall(document, &mut service.past);
         service.past = past(view, &service);
         Some(service)
+    }
+
+    /// Adds the former spec to a service whose update has not ended, and returns it.
+    fn add_former(&self, document: &Document, service: &mut Service) -> Option<Arc<Document>> {
+        let tables = self.tables;
+        let (former, runs) = tables.former(document).filter(|_| service.past.updated_ms.is_none())?;
+        let members = tables.members.iter().filter(|member| member.status != Status::Left);
+        service.former = Some(tables.planned_former(&former, runs, members));
+        Some(Arc::new(former))
     }
 }
 

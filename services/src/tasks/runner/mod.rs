@@ -380,11 +380,15 @@ impl Runner {
     async fn act(&mut self, document: Option<Arc<Document>>, action: Action) -> Result<()> {
         match (document, action) {
             // A claim of another service in the same pass may have taken the rest.
-            (Some(document), Action::Claim { .. }) if !self.has_room(&document) => {}
-            (Some(document), Action::Claim { .. } | Action::Update { .. }) if self.lacks_port(&document) => {}
+            (Some(document), Action::Claim { .. } | Action::ClaimFallback { .. }) if !self.has_room(&document) => {}
+            (Some(document), Action::Claim { .. } | Action::ClaimFallback { .. } | Action::Update { .. }) if self.lacks_port(&document) => {}
             (Some(document), Action::Claim { slot, rank, is_move }) => {
                 let record = TaskRecord::new(slot, (document.version, rank), State::Claimed);
                 self.own.create(&document, TaskRecord { is_move, ..record }).await?;
+            }
+            (Some(document), Action::ClaimFallback { slot, rank }) => {
+                let record = TaskRecord::new(slot, (document.version, rank), State::Claimed);
+                self.own.create(&document, TaskRecord { is_fallback: true, ..record }).await?;
             }
             (Some(document), Action::Prepare { task }) => self.steps.prepare(&mut self.own, &task, &document),
             (Some(document), Action::Keep { task }) => {
@@ -405,32 +409,40 @@ impl Runner {
                     self.own.access.tables.snapshot().starts_first(&document) && self.has_room(&document);
                 let new = self.own.create(&document, record).await?;
                 self.own.set_runs(&new, &document);
+                self.own.set_may_return(&task, starts_first);
                 self.start(&new, &document, (!starts_first).then_some(task), false).await?;
             }
             (_, Action::Restart { task }) => self.restart(&task).await?,
-            (document, Action::Stop { task, reason }) => {
-                let Some(own) = self.own.get(&task) else { return Ok(()) };
+            (document, Action::Stop { task, reason }) => return self.stop_for(document.as_deref(), &task, reason).await,
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Carries out [`Action::Stop`].
+    async fn stop_for(&mut self, document: Option<&Document>, task: &str, reason: Reason) -> Result<()> {
+        if reason == Reason::Outdated || reason != Reason::Scaled && self.own.has_newer_rival(task) {
+            self.own.set_may_return(task, false);
+        }
+                let Some(own) = self.own.get(task) else { return Ok(()) };
                 if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
-                    return self.own.remove(&task).await;
+                    return self.own.remove(task).await;
                 }
-                if own.is_busy || self.own.holds_slot(&task) {
-                    self.stop(&task);
+                if own.is_busy || self.own.holds_slot(task) {
+                    self.stop(task);
                     return Ok(());
                 }
                 // No user has asked for its end.
                 let is_moved =
                     |document: &Document| reason == Reason::Duplicate && document.version == own.record.version;
                 let lingers =
-                    document.as_ref().is_some_and(|document| is_moved(document) && document.spec.may_linger());
+                    document.is_some_and(|document| is_moved(document) && document.spec.may_linger());
                 // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
                 let has_ports = !own.record.host_ports.is_empty();
-                if !has_ports && document.is_some_and(|document| self.may_overlap(&document, reason)) {
-                    self.own.set_state(&task, State::Shutdown, None);
+                if !has_ports && document.is_some_and(|document| self.may_overlap(document, reason)) {
+                    self.own.set_state(task, State::Shutdown, None);
                 }
-                self.steps.stop_after(&mut self.own, &task, lingers);
-            }
-            (None, _) => {}
-        }
+                self.steps.stop_after(&mut self.own, task, lingers);
         Ok(())
     }
 
@@ -497,7 +509,8 @@ impl Runner {
             TaskEvent::Prepared => self.own.set_ready(id),
             TaskEvent::Started(started) => self.started(id, started),
             TaskEvent::Stopped(how) => self.own.set_stopped(id, how),
-            TaskEvent::Kept | TaskEvent::Ended(Exit { state: State::Running, .. }) => {}
+            TaskEvent::Kept => self.own.set_may_return(id, true),
+            TaskEvent::Ended(Exit { state: State::Running, .. }) => {}
             TaskEvent::Ended(exit) => self.own.set_ended(id, exit),
             TaskEvent::Failed(exit) => self.start_failed(id, exit),
             TaskEvent::Deferred(reason) => {

@@ -186,11 +186,14 @@ impl OwnTasks {
                 record.host_ports = document.spec.host_ports();
                 record.networks = record.networks.or_else(|| TaskNetworks::of(&document.spec.membership));
             }
+            // gossipd 0.10.0 does not write it.
+            record.may_return |= record.state == State::Running && task.is_enabled;
             let ports = ports_of(&tables, task, document.as_ref());
             let is_completed = record.data != task.record.data && !record.data.is_none()
                 || record.hostname != task.record.hostname
                 || record.host_ports != task.record.host_ports
                 || record.networks != task.record.networks
+                || record.may_return != task.record.may_return
                 // gossipd 0.8.0 publishes the ports of the present spec.
                 || task.is_enabled && ports != task.ports;
             // The container of a task that was leaving may have ended.
@@ -257,6 +260,17 @@ impl OwnTasks {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
         self.has_data(id) || document.is_some_and(|document| tables.runs_alone(document))
+    }
+
+    /// Whether the slot of a task has a live task of a later version.
+    pub(super) fn has_newer_rival(&self, id: &str) -> bool {
+        let Some(OwnTask { service, record, .. }) = self.get(id) else { return false };
+        let tables = self.access.tables.snapshot();
+        // Slot 0 is that of a global service, which has one on each node.
+        let others = tables.tasks().of_service(&service.id).filter(|task| record.slot > 0 && Some(task.node) != self.me);
+        let own = self.tasks.values().filter(|own| own.service.id == service.id).map(|own| &own.record);
+        let mut all = others.map(|task| &task.record).chain(own);
+        all.any(|other| other.slot == record.slot && other.version > record.version && other.state.is_live())
     }
 
     /// See [`TaskContainer::stays`].
@@ -526,6 +540,7 @@ impl OwnTasks {
             (own.record.hostname, own.document) = (hostname, Some(Arc::clone(document)));
             (own.record.host_ports, own.ports) = (document.spec.host_ports(), document.spec.ports.clone());
             own.record.networks = TaskNetworks::of(&document.spec.membership);
+            own.record.may_return = true;
             own.record.engine = (!document.spec.restart.after_success).then(|| self.access.engine.process()).flatten();
             (own.record.runs, own.record.data) = (Some(tables.fingerprint(document)), data);
         }
@@ -549,6 +564,11 @@ impl OwnTasks {
         let units = units.map_err(|kind| anyhow!("this node has too few free generic resources of the kind {kind}"))?;
         self.change(id, |own| own.record.units = units);
         self.publish(id).await
+    }
+
+    /// See [`Task::may_return`](crate::planner::plan::Task::may_return).
+    pub(super) fn set_may_return(&mut self, id: &str, may_return: bool) {
+        self.change(id, |own| own.record.may_return = may_return);
     }
 
     /// The task runs what this version of the service wants.
