@@ -9,7 +9,7 @@ use crate::cluster::view::ViewData;
 use crate::cluster::{ListedTask, Tables};
 use crate::model::document::Document;
 use crate::model::past::Run;
-use crate::model::service::OnFailure;
+use crate::model::service::{Mode, OnFailure};
 use crate::model::task::State;
 use crate::planner::plan::{Service, is_halted};
 
@@ -50,6 +50,23 @@ impl Attempt {
             )
         })
     }
+}
+
+/// Whether the present spec has not shown that it works: its update is paused, or has not replaced all old tasks. The previous spec is
+/// then the last good one.
+pub(super) fn is_unproven(tables: &Tables, document: &Document) -> bool {
+    let is_open = document.version > document.created_ms && tables.past(document).updated_ms.is_none();
+    if !is_open || document.previous.is_none() || document.spec.is_job() || document.spec.mode == Mode::Replicated(0) {
+        return false;
+    }
+
+    let is_up = |task: &&ListedTask| tables.members.get(task.node).is_some_and(|member| member.status.is_up());
+    let records = || tables.tasks().of_service(&document.id).filter(is_up).map(|task| &task.record);
+    let has_old = records().any(|record| record.version < document.version && record.state.is_live());
+    let works = records()
+        .any(|record| record.version == document.version && matches!(record.state, State::Running | State::Complete));
+    let planner = ViewData::of(tables);
+    has_old || !works || is_halted(planner.view(), &planner.planned(tables, document))
 }
 
 /// Whether a task of the present version has done its work, or has been the only run of its slot. A new version knows of no runs.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gossipd::client::ClientError;
 use serde_json::Value;
 
-use super::attempts::Attempt;
+use super::attempts::{Attempt, is_unproven};
 use super::checks::{self, Checked, Submitted};
 use super::files::Login;
 use super::{Cause, Refused, Writes, check_index, find, minority};
@@ -189,9 +189,10 @@ impl Writes {
             if replaces_tasks || is_rollback { Attempt::Unrelated } else { Attempt::of(&tables, document, &content) };
         let is_retry = attempt == Attempt::Retried;
         warnings.extend(attempt.warning(&document.name));
-        // A rollback has to lead to the spec before the update. But before a rollback, there was the spec that has failed.
-        let previous =
-            if attempt == Attempt::Unrelated || document.is_rollback { Previous::Replaced } else { Previous::Kept };
+        // A rollback has to lead to the last good spec. But before a rollback, there was the spec that has failed.
+        let keeps_previous =
+            !is_rollback && !document.is_rollback && (attempt != Attempt::Unrelated || is_unproven(&tables, document));
+        let previous = if keeps_previous { Previous::Kept } else { Previous::Replaced };
         // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
         let was_separated = tables.is_separated(document);
         let is_wanted =
