@@ -11,7 +11,10 @@ use crate::model::network::{Membership, TaskNetworks};
 
 impl Tables {
     /// The networks of the tasks that run another version of a service, also of those that are stopping.
-    pub(crate) fn networks_of_old_tasks<'a>(&'a self, service: &Document) -> impl Iterator<Item = &'a NetworksInUse> + use<'a> {
+    pub(crate) fn networks_of_old_tasks<'a>(
+        &'a self,
+        service: &Document,
+    ) -> impl Iterator<Item = &'a NetworksInUse> + use<'a> {
         let all = self.tasks.services().get(&service.id).map(|tasks| tasks.networks()).unwrap_or_default();
         let present = service.version;
         all.iter().filter(move |used| used.version != present)

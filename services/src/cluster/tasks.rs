@@ -135,7 +135,8 @@ impl ServiceTasks {
                 }
             }
             let used = all.into_iter().filter(|(_, tasks)| !tasks.is_empty());
-            used.map(|((version, networks), tasks)| NetworksInUse { version, networks: networks.clone(), tasks }).collect()
+            used.map(|((version, networks), tasks)| NetworksInUse { version, networks: networks.clone(), tasks })
+                .collect()
         })
     }
 }

@@ -283,7 +283,12 @@ fn is_ready(task: &ListedTask, has_starting: bool) -> bool {
 
 /// The addresses of a service's tasks that take traffic: of the nearest ones, if it prefers them. `has_starting`: of all, also of those
 /// that are not ready yet, or are about to move; of those of suspects only if there are no others.
-fn addresses(tables: &Tables, service: &Document, has_starting: bool, is_reached: &dyn Fn(&ListedTask) -> bool) -> Vec<Ipv4Addr> {
+fn addresses(
+    tables: &Tables,
+    service: &Document,
+    has_starting: bool,
+    is_reached: &dyn Fn(&ListedTask) -> bool,
+) -> Vec<Ipv4Addr> {
     let traffic = |task: &ListedTask| {
         tables.members.get(task.node).map_or(Traffic::None, |member| placement::observed(member).traffic())
     };

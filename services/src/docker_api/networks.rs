@@ -19,7 +19,7 @@ use crate::model::fields::check_name;
 use crate::model::json::{entry, field, field_mut, is_blank, labels, list, path, text};
 use crate::model::net::Pool;
 use crate::model::network::{
-    DOCKER_NETWORK, HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, TaskNetworks, NetworkSpec, parse_mtu,
+    DOCKER_NETWORK, HOST_NETWORK, ID_FIELD, MTU_OPTION, MTUS, Membership, NetworkSpec, TaskNetworks, parse_mtu,
 };
 use crate::model::schema::NETWORK;
 use crate::model::stored::typed;

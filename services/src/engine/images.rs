@@ -144,7 +144,8 @@ fn login_headers(image: &str, of_service: Option<String>, own: Option<String>) -
 /// Whether an error of a pull says that the registry wants another login. Registries and engines each have their own words.
 pub(crate) fn is_refusal(error: &str) -> bool {
     let error = error.to_ascii_lowercase();
-    let words = ["unauthorized", "authorization", "authentication", "credentials", "forbidden", "access denied", "denied:"];
+    let words =
+        ["unauthorized", "authorization", "authentication", "credentials", "forbidden", "access denied", "denied:"];
     words.iter().any(|word| error.contains(word))
 }
 
@@ -257,7 +258,8 @@ mod tests {
             (DEFAULT_REGISTRY, "r.example/web", false),
         ] {
             let login = URL_SAFE.encode(json!({ "username": "ann", "serveraddress": server }).to_string());
-            let mut expected = vec![format!("X-Registry-Auth: {login}\r\n"), "X-Registry-Auth: own\r\n".to_owned(), String::new()];
+            let mut expected =
+                vec![format!("X-Registry-Auth: {login}\r\n"), "X-Registry-Auth: own\r\n".to_owned(), String::new()];
             expected.drain(..usize::from(!is_sent));
             assert_eq!(login_headers(image, Some(login), Some("own".to_owned())), expected, "{server} {image}");
         }

@@ -111,7 +111,13 @@ impl Containers {
         // A task that ends has left the table, but may still have something to store in another service.
         for (address, membership) in &own {
             let is_separated = tables.is_separated_container(membership);
-            all.extend(only_v4(*address).map(|address| Container { address, node: me, membership, kept: None, is_separated }));
+            all.extend(only_v4(*address).map(|address| Container {
+                address,
+                node: me,
+                membership,
+                kept: None,
+                is_separated,
+            }));
         }
 
         // The last container with an address counts: a task may have taken the place of a leaving task.

@@ -104,7 +104,11 @@ impl Month {
                 }
                 Action::Start { task } => self.set(me, &task, State::Starting),
                 Action::Stop { task, .. } => self.set(me, &task, State::Shutdown),
-                Action::ClaimFallback { .. } | Action::Update { .. } | Action::Prepare { .. } | Action::Restart { .. } | Action::Keep { .. } => {}
+                Action::ClaimFallback { .. }
+                | Action::Update { .. }
+                | Action::Prepare { .. }
+                | Action::Restart { .. }
+                | Action::Keep { .. } => {}
             }
         }
         let own = self.tasks.get_mut(&me).unwrap();

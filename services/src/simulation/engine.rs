@@ -36,6 +36,9 @@ const FLUSH: Duration = Duration::from_secs(2);
 pub(super) const BROKEN_IMAGE: &str = "life:broken";
 /// Only some machines have the images with this prefix, and no registry has them.
 pub(super) const LOCAL_IMAGE: &str = "local";
+/// With these variables, the engine refuses to create a container, or the container stays in its start period.
+pub(super) const NO_CONTAINER: &str = "NO_CONTAINER=1";
+pub(super) const NEVER_HEALTHY: &str = "NEVER_HEALTHY=1";
 /// How long the task of a job works.
 const WORK: Duration = Duration::from_secs(2);
 /// How long the task of a service works whose tasks do not start again after a success.
@@ -96,6 +99,10 @@ pub(super) type Run = (String, String, String);
 /// Whether the program of a service runs until it is stopped. A database does that with each restart policy.
 pub(super) fn is_server(spec: &ServiceSpec) -> bool {
     spec.restart.after_success || spec.name == VOLUME
+}
+
+fn has_variable(spec: &ServiceSpec, variable: &str) -> bool {
+    spec.env.iter().any(|own| own == variable)
 }
 
 /// What tells the versions of a service apart.
@@ -366,6 +373,8 @@ impl Engine for Socket {
             }
             found.state.health.status = if one.is_unhealthy {
                 Health::Unhealthy
+            } else if has_variable(&one.spec, NEVER_HEALTHY) {
+                Health::Starting
             } else if one.port.is_some() {
                 Health::Unchecked
             } else if one.is_warm() && !engine.is_warming {
@@ -465,6 +474,7 @@ impl Engine for Socket {
         Box::pin(self.change(move |world| {
             let engine = &mut world.machines[self.machine].dockerd;
             anyhow::ensure!(!engine.is_full, "no space left on device");
+            anyhow::ensure!(!has_variable(&task.spec, NO_CONTAINER), "bind source path does not exist");
             let version = (labels["com.docker.swarm.service.id"].clone(), version_of(&task.content));
             let is_volume = |mount: &&Mount| mount.kind == MountKind::Volume;
             task.spec.mounts.iter().filter(is_volume).for_each(|mount| engine.disk.write(&mount.source, []));

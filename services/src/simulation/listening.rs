@@ -64,7 +64,9 @@ fn task_without_a_health_check_takes_traffic_when_it_listens_as_the_others_do() 
 #[test]
 fn release_with_another_port_waits_for_one_minute_and_a_worker_or_a_singleton_not_at_all() {
     // The replicas, the ports of both releases, and whether the first new task waits for the old port.
-    for (replicas, ports, waits) in [(3, [80, 8080], true), (3, [80, 0], true), (3, [0, 0], false), (1, [80, 81], false)] {
+    for (replicas, ports, waits) in
+        [(3, [80, 8080], true), (3, [80, 0], true), (3, [0, 0], false), (1, [80, 81], false)]
+    {
         tell([2, 1], async |world, first| {
             set_start_time(world, 2);
             first.deploy(&server(1, replicas, ports[0])).await.unwrap();

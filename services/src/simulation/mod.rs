@@ -27,6 +27,7 @@
 //! | [`suspects`] | stories about nodes that are silent, and not down yet |
 //! | [`once`] | stories about tasks that run once, or until their first success |
 //! | [`updates`] | stories about updates that fail or end |
+//! | [`fallbacks`] | stories about old tasks that end while their update is held up |
 //! | [`listening`] | stories about tasks without a health check that need time to open their ports |
 //! | [`client`] | how Docker's client waits for a global service, and stories about its exit code |
 //! | [`sequences`] | commands that were recorded on a Docker Swarm |
@@ -77,6 +78,7 @@ mod data;
 mod databases;
 mod enduring;
 mod engine;
+mod fallbacks;
 mod fences;
 mod folders;
 mod gossip;

@@ -117,7 +117,9 @@ impl Listing {
         let Some(part) = previous.and_then(|previous| self.tables.removed_part(&ServiceSpec::parse(previous))) else {
             return blocked;
         };
-        let reason = format!("waits: {part} of its previous spec was removed, and its update does not go on; deploy a corrected spec");
+        let reason = format!(
+            "waits: {part} of its previous spec was removed, and its update does not go on; deploy a corrected spec"
+        );
 
         // This view has no times, so each new task that does not serve counts as stuck.
         let clock = Clock::at(u64::MAX / 2);

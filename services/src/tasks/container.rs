@@ -281,8 +281,9 @@ impl TaskContainer {
 
     /// Fetches the image, unless it is here.
     pub(crate) async fn ensure_image(&self, name: &str) -> Result<()> {
-        let fetch =
-            |login| self.access.engine.ensure_image(Image { name, service: (&self.service.id, self.record.version), login });
+        let fetch = |login| {
+            self.access.engine.ensure_image(Image { name, service: (&self.service.id, self.record.version), login })
+        };
         let Some(reference) = &self.login else { return fetch(None).await };
         let wait_for_login = |limit| self.access.blobs.wait_for("the login at the registry", reference, limit);
 
@@ -307,7 +308,9 @@ impl TaskContainer {
             return error;
         }
         let name = &self.service.name;
-        error.context(format!("the registry refuses the login ('docker service update --with-registry-auth {name}' renews it)"))
+        error.context(format!(
+            "the registry refuses the login ('docker service update --with-registry-auth {name}' renews it)"
+        ))
     }
 
     /// Whether this task is part of an update to an image without a digest. The image with that tag on this node may be the old release.
@@ -564,8 +567,11 @@ impl TaskContainer {
                 Health::Unhealthy => return Ok(Some(Exit { code: self.end().await?.code, ..unhealthy() })),
                 health @ (Health::Healthy | Health::Unchecked) => {
                     let waited = healthy_since.get_or_insert_with(Instant::now).elapsed();
-                    let lacking =
-                        if health == Health::Unchecked { listening.lacking(self, container, waited).await } else { None };
+                    let lacking = if health == Health::Unchecked {
+                        listening.lacking(self, container, waited).await
+                    } else {
+                        None
+                    };
                     match lacking {
                         None if self.probe(closed).await || waited >= PORT_WAIT => return Ok(None),
                         Some(port) if waited >= PORT_WAIT && !is_explained => {

@@ -45,7 +45,8 @@ impl Listening {
         let begun = Instant::now();
         if begun >= self.next_look {
             let found = task.access.engine.tcp_ports(container).await;
-            let found = found.inspect_err(|error| tracing::warn!("task {}: its ports are unknown: {error:#}", task.name));
+            let found =
+                found.inspect_err(|error| tracing::warn!("task {}: its ports are unknown: {error:#}", task.name));
             self.ports = found.ok();
             self.next_look = Instant::now() + begun.elapsed() * PAUSE_FACTOR;
         }
@@ -70,17 +71,20 @@ impl TaskContainer {
 
         let is_up = |task: &ListedTask| tables.members.get(task.node).is_some_and(|member| member.status.is_up());
         let serves = |task: &ListedTask| task.record.state == State::Running && task.is_enabled && is_up(task);
-        let tasks: Vec<_> = tables.tasks().of_service(&self.service.id).map(|task| (&task.record, serves(task))).collect();
+        let tasks: Vec<_> =
+            tables.tasks().of_service(&self.service.id).map(|task| (&task.record, serves(task))).collect();
         common_ports(&tasks, self.record.version)
     }
 }
 
 /// The ports of all serving tasks of a version, or else of all serving tasks. Each record comes with whether its task serves.
 fn common_ports(tasks: &[(&TaskRecord, bool)], version: u64) -> BTreeSet<u16> {
-    let serving = || tasks.iter().filter(|(record, serves)| *serves && record.listens.is_some()).map(|(record, _)| *record);
+    let serving =
+        || tasks.iter().filter(|(record, serves)| *serves && record.listens.is_some()).map(|(record, _)| *record);
     let has_version = serving().any(|record| record.version == version);
     let models = serving().filter(|record| !has_version || record.version == version);
-    let mut ports = models.filter_map(|record| record.listens.clone()).reduce(|all, one| &all & &one).unwrap_or_default();
+    let mut ports =
+        models.filter_map(|record| record.listens.clone()).reduce(|all, one| &all & &one).unwrap_or_default();
 
     // A high port is no random one if two tasks have had it, as gRPC's 50051.
     let has = |record: &TaskRecord, port: &u16| record.listens.as_ref().is_some_and(|ports| ports.contains(port));

@@ -54,7 +54,9 @@ impl StartFailures {
         let (service, (_, reason)) = self.reasons.first_key_value()?;
         let look = format!("'gossipctl service ps {service}' shows where they run instead");
         let remedy = if is_refusal(reason) {
-            format!("check the name of the image; to renew its login, run 'docker login' on a manager, and 'docker service update --with-registry-auth {service}'; {look}")
+            format!(
+                "check the name of the image; to renew its login, run 'docker login' on a manager, and 'docker service update --with-registry-auth {service}'; {look}"
+            )
         } else {
             look
         };

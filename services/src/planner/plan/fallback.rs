@@ -58,8 +58,12 @@ impl<'a> Planner<'a> {
     pub(super) fn fallbacks(&self) -> &BTreeSet<Place> {
         self.fallbacks.get_or_init(|| {
             let Some(former) = self.service.former.as_deref() else { return BTreeSet::new() };
-            let mut places: BTreeMap<_, Vec<_>> =
-                self.places().into_iter().filter(|place| !self.is_served(*place)).map(|place| (place, Vec::new())).collect();
+            let mut places: BTreeMap<_, Vec<_>> = self
+                .places()
+                .into_iter()
+                .filter(|place| !self.is_served(*place))
+                .map(|place| (place, Vec::new()))
+                .collect();
             for task in self.view.tasks.of_service(&self.service.id) {
                 places.entry(self.place_of(task)).and_modify(|tasks| tasks.push(task));
             }
@@ -99,7 +103,8 @@ impl<'a> Planner<'a> {
         let is_followed = tasks.iter().any(|task| former.is_followed_by(task));
         let may_return = if last.may_return { !(is_followed && has_data) } else { is_paused && !is_followed };
 
-        let may_overlap = service.starts_first && !service.has_one_task_per_slot() && !former.service.has_one_task_per_slot();
+        let may_overlap =
+            service.starts_first && !service.has_one_task_per_slot() && !former.service.has_one_task_per_slot();
         let mut newer = self.live_at(place).filter(|task| task.version > former.service.version);
         may_return && former.is_good(last) && newer.all(|task| may_overlap && self.is_stuck(task))
     }

@@ -122,7 +122,11 @@ impl Planner<'_> {
         let mut slots = self.slots();
         slots.retain(|slot| {
             let is_due = || self.is_due(self.ended_in(*slot));
-            !self.in_slot(*slot).any(holds) && !self.has_run(*slot) && is_due() && self.may_fill(*slot) && self.fills(Place { slot: *slot, node: None })
+            !self.in_slot(*slot).any(holds)
+                && !self.has_run(*slot)
+                && is_due()
+                && self.may_fill(*slot)
+                && self.fills(Place { slot: *slot, node: None })
         });
         slots.sort_by_key(|slot| self.home(*slot).node().is_none());
         slots

@@ -381,7 +381,8 @@ impl Runner {
         match (document, action) {
             // A claim of another service in the same pass may have taken the rest.
             (Some(document), Action::Claim { .. } | Action::ClaimFallback { .. }) if !self.has_room(&document) => {}
-            (Some(document), Action::Claim { .. } | Action::ClaimFallback { .. } | Action::Update { .. }) if self.lacks_port(&document) => {}
+            (Some(document), Action::Claim { .. } | Action::ClaimFallback { .. } | Action::Update { .. })
+                if self.lacks_port(&document) => {}
             (Some(document), Action::Claim { slot, rank, is_move }) => {
                 let record = TaskRecord::new(slot, (document.version, rank), State::Claimed);
                 self.own.create(&document, TaskRecord { is_move, ..record }).await?;
@@ -413,7 +414,9 @@ impl Runner {
                 self.start(&new, &document, (!starts_first).then_some(task), false).await?;
             }
             (_, Action::Restart { task }) => self.restart(&task).await?,
-            (document, Action::Stop { task, reason }) => return self.stop_for(document.as_deref(), &task, reason).await,
+            (document, Action::Stop { task, reason }) => {
+                return self.stop_for(document.as_deref(), &task, reason).await;
+            }
             (None, _) => {}
         }
         Ok(())
@@ -424,25 +427,23 @@ impl Runner {
         if reason == Reason::Outdated || reason != Reason::Scaled && self.own.has_newer_rival(task) {
             self.own.set_may_return(task, false);
         }
-                let Some(own) = self.own.get(task) else { return Ok(()) };
-                if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
-                    return self.own.remove(task).await;
-                }
-                if own.is_busy || self.own.holds_slot(task) {
-                    self.stop(task);
-                    return Ok(());
-                }
-                // No user has asked for its end.
-                let is_moved =
-                    |document: &Document| reason == Reason::Duplicate && document.version == own.record.version;
-                let lingers =
-                    document.is_some_and(|document| is_moved(document) && document.spec.may_linger());
-                // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
-                let has_ports = !own.record.host_ports.is_empty();
-                if !has_ports && document.is_some_and(|document| self.may_overlap(document, reason)) {
-                    self.own.set_state(task, State::Shutdown, None);
-                }
-                self.steps.stop_after(&mut self.own, task, lingers);
+        let Some(own) = self.own.get(task) else { return Ok(()) };
+        if !own.is_busy && reason == Reason::ClaimLost && own.record.container.is_none() {
+            return self.own.remove(task).await;
+        }
+        if own.is_busy || self.own.holds_slot(task) {
+            self.stop(task);
+            return Ok(());
+        }
+        // No user has asked for its end.
+        let is_moved = |document: &Document| reason == Reason::Duplicate && document.version == own.record.version;
+        let lingers = document.is_some_and(|document| is_moved(document) && document.spec.may_linger());
+        // While another task could meet it, or clients wait for its end, it keeps its slot until its container has ended.
+        let has_ports = !own.record.host_ports.is_empty();
+        if !has_ports && document.is_some_and(|document| self.may_overlap(document, reason)) {
+            self.own.set_state(task, State::Shutdown, None);
+        }
+        self.steps.stop_after(&mut self.own, task, lingers);
         Ok(())
     }
 

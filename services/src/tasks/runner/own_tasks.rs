@@ -267,7 +267,8 @@ impl OwnTasks {
         let Some(OwnTask { service, record, .. }) = self.get(id) else { return false };
         let tables = self.access.tables.snapshot();
         // Slot 0 is that of a global service, which has one on each node.
-        let others = tables.tasks().of_service(&service.id).filter(|task| record.slot > 0 && Some(task.node) != self.me);
+        let others =
+            tables.tasks().of_service(&service.id).filter(|task| record.slot > 0 && Some(task.node) != self.me);
         let own = self.tasks.values().filter(|own| own.service.id == service.id).map(|own| &own.record);
         let mut all = others.map(|task| &task.record).chain(own);
         all.any(|other| other.slot == record.slot && other.version > record.version && other.state.is_live())
