@@ -184,10 +184,10 @@ impl OwnTasks {
             let document = tables.services.with_id(&service.id).and_then(|present| spec_of(&tables, present, &record));
             if let Some(document) = document.as_ref().filter(|_| record.state.is_live()) {
                 record.host_ports = document.spec.host_ports();
+                // gossipd 0.10.0 writes neither.
+                record.may_return |= record.state == State::Running && task.is_enabled;
                 record.networks = record.networks.or_else(|| TaskNetworks::of(&document.spec.membership));
             }
-            // gossipd 0.10.0 does not write it.
-            record.may_return |= record.state == State::Running && task.is_enabled;
             let ports = ports_of(&tables, task, document.as_ref());
             let is_completed = record.data != task.record.data && !record.data.is_none()
                 || record.hostname != task.record.hostname
