@@ -13,6 +13,7 @@
 //! | `beside_swarm` | the same commands have the same effects as on a real Docker Swarm |
 //! | `answers` | filters, logs and errors as programs for Docker expect them; the manual's recipe for old images |
 //! | `rolling` | services while they are updated, scaled and moved |
+//! | `deploys` | the ports, networks and secrets of old and new tasks; logins that are missing or expired |
 //! | `encryption` | overlay networks that want encryption |
 //! | `engine_stop` | tasks leave the mesh before their engine stops |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
@@ -53,6 +54,7 @@ mod beside_swarm;
 mod busy_host;
 mod cluster;
 mod costs;
+mod deploys;
 mod disks;
 mod docker;
 mod documents;
