@@ -10,12 +10,12 @@ use crate::machines::Machine;
 
 const DEPLOY: &str = "docker stack deploy -c shop.yaml -c https.yaml shop";
 
-/// Runs a test after the first three steps of the tutorial.
+/// Runs a test after the first three steps of the tutorial. The web server needs 2 s until it listens.
 fn with_shop(test: impl FnOnce(&Internet<'_>, &mut [Machine<'_>])) {
     on_empty_machines(&TOOLS, |cluster, machines| {
         let internet = Internet::start(&cluster.client, &cluster.hosts[0].dir.with_file_name("internet"));
         for machine in &*machines {
-            machine.host.run(&internet.connect_script()).unwrap();
+            machine.host.run(&format!("START_S=2; {}", internet.connect_script())).unwrap();
         }
         for number in 1..=3 {
             follow(&tutorial_step(number), machines);
@@ -83,6 +83,19 @@ fn deploy_with_one_failed_order(internet: &Internet<'_>, machines: &mut [Machine
     machines[2].wait_for_text(&format!("{} ps", machines[2].swarm.command()), "(healthy)");
 }
 
+/// The check passes at first, and is an outage when the certificates expire within its days.
+fn watch_the_expiry(machines: &mut [Machine<'_>], page: &str) {
+    follow(page.split("\n### ").next().unwrap(), machines);
+    assert_eq!(run(machines[0].host, "docker service logs certificate").as_deref(), Ok(""));
+    assert_eq!(containers(machines, "certificate").len(), 3);
+
+    run(machines[0].host, quoted(page, "DAYS=9999")).unwrap();
+    machines[0].wait_for_text("gossipctl status | grep '^down'", "certificate");
+    assert_eq!(containers(machines, "shop_traefik").len(), 3);
+    run(machines[0].host, quoted(page, "service rollback")).unwrap();
+    machines[0].wait_for_no_text("gossipctl status", "certificate ");
+}
+
 #[test]
 fn each_manager_serves_https_once_it_has_a_certificate_and_updates_fail_no_request() {
     with_shop(|internet, machines| {
@@ -100,7 +113,15 @@ fn each_manager_serves_https_once_it_has_a_certificate_and_updates_fail_no_reque
 
         let (_, rest) = step.split_once("**Deploy both files").unwrap();
         let (deploy, updates) = rest.split_once("**No request fails").unwrap();
+        let (updates, expiry) = updates.split_once("### Watch the expiry").unwrap();
         follow(deploy, machines);
+        assert!(deploy.contains("remove `ports` from `shop.yaml`, and deploy again"));
+        assert_no_request_fails(internet, || {
+            run(machines[0].host, &format!("sed -i /ports:/d shop.yaml; {DEPLOY}")).unwrap();
+            let state =
+                format!("{} service inspect -f '{{{{.UpdateStatus.State}}}}' shop_web", machines[0].swarm.command());
+            machines[0].wait_for_text(&state, "completed");
+        });
         let old = [containers(machines, "shop_web"), containers(machines, "shop_traefik")].concat();
         assert_no_request_fails(internet, || {
             follow(updates, machines);
@@ -109,6 +130,8 @@ fn each_manager_serves_https_once_it_has_a_certificate_and_updates_fail_no_reque
                 if now.iter().any(|id| old.contains(id)) { Err(now.join(" ")) } else { Ok(()) }
             });
         });
+
+        assert_no_request_fails(internet, || watch_the_expiry(machines, expiry));
 
         assert_no_request_fails(internet, || {
             run(machines[0].host, "docker node update --availability drain swarm3").unwrap();

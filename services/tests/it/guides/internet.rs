@@ -40,9 +40,10 @@ http {
 const IMAGE_FILES: &str = r#"
 mkdir -p traefik/etc/ssl/certs traefik/bin nginx/etc nginx/var/lib/nginx
 cp api.pem traefik/etc/ssl/certs/ca-certificates.crt; cp -L "$(command -v traefik)" traefik; cp /bin/busybox traefik/bin/grep
+mkdir nginx/bin; cp /bin/busybox nginx/bin; for name in sh sleep grep cat; do ln -s busybox nginx/bin/$name; done
 echo root:x:0:0::/: >nginx/etc/passwd; echo root:x:0: >nginx/etc/group"#;
 
-/// Gives a machine the images, the name server, and trust in the CA.
+/// Gives a machine the images, the name server, and trust in the CA. `START_S`: how long nginx takes until it listens.
 const CONNECT: &str = r#"
 echo nameserver $CLIENT >/etc/resolv.conf; cp root.pem /etc/ssl/certs/ca-certificates.crt
 # The default, RSA with 4,096 bits, would use much of the CPU that all machines share.
@@ -50,7 +51,7 @@ entry='"/traefik", "--global.checknewversion=false", "--certificatesresolvers.ac
 docker import -c "ENTRYPOINT [$entry]" -c "ENV DO_API_URL=$API" traefik.tar traefik:v3
 docker import -c 'WORKDIR /data' redis.tar redis
 # The official image has this stop signal, after which nginx finishes its requests. `import` cannot set it.
-image=$(docker import -c 'CMD ["/usr/sbin/nginx", "-c", "/nginx.conf"]' nginx.tar)
+image=$(docker import -c "CMD [\"sh\", \"-c\", \"sleep ${START_S:-0}; exec /usr/sbin/nginx -c /nginx.conf\"]" nginx.tar)
 container=$(docker create --stop-signal SIGQUIT $image)
 docker commit $container nginx; docker rm $container"#;
 
@@ -116,6 +117,7 @@ impl<'a> Internet<'a> {
         let programs = [
             ("traefik", "/bin/true"),
             ("nginx", "/usr/sbin/nginx"),
+            ("nginx", "/usr/bin/openssl"),
             ("redis", "/usr/bin/redis-server"),
             ("redis", "/usr/bin/redis-cli"),
         ];
