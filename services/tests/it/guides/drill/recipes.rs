@@ -23,7 +23,7 @@ const SPARE: usize = 4;
 /// The files of the images, of the private registry, and a key for SSH. The password of the user `ci` is `secret`.
 const FILES: &str = r#"
 mkdir -p busybox/bin busybox/www registry/etc postgres/etc postgres/usr/share postgres/usr/lib/postgresql/15/lib postgres/var/run/postgresql
-cp /bin/busybox busybox/bin; for name in sh httpd wget sleep cat false echo su chown chmod; do ln -s busybox busybox/bin/$name; done
+cp /bin/busybox busybox/bin; for name in sh httpd wget sleep cat false echo su chown chmod mv; do ln -s busybox busybox/bin/$name; done
 echo ok >busybox/www/index.html
 printf 'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}\nhttp: {addr: ":5000"}\n' >registry/etc/registry.yml
 
@@ -33,7 +33,10 @@ printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/:/bin/sh\n' >postgres/etc/pa
 cat >postgres/server <<'end'
 set -e; bin=/usr/lib/postgresql/15/bin data=/var/lib/postgresql/data
 chown postgres $data /var/run/postgresql; chmod 700 $data
-[ -e $data/PG_VERSION ] || su postgres -c "$bin/initdb --auth trust --locale C --no-sync --wal-segsize 1 $data"
+if [ ! -e $data/PG_VERSION ]; then
+  su postgres -c "$bin/initdb --auth trust --pwfile $POSTGRES_PASSWORD_FILE --locale C --no-sync --wal-segsize 1 $data"
+  echo host all all all scram-sha-256 >>$data/pg_hba.conf
+fi
 exec su postgres -c "exec $bin/postgres -D $data -c listen_addresses=0.0.0.0"
 end
 
@@ -52,7 +55,7 @@ cp -L "$(command -v docker)" docker"#;
 /// Gives a machine these files, and starts cron and sshd.
 const PREPARE: &str = r#"
 docker import busybox.tar busybox
-docker import -c 'CMD ["/usr/bin/docker-registry", "serve", "/etc/registry.yml"]' registry.tar registry:2
+docker import -c 'CMD ["/usr/bin/docker-registry", "serve", "/etc/registry.yml"]' registry.tar registry:3
 docker import -c 'ENV PATH=/usr/lib/postgresql/15/bin:/bin' -c 'CMD ["sh", "/server"]' postgres.tar postgres:15
 ln -sf "$PWD/docker" /usr/bin/docker
 printf '%s registry.example.com\n10.130.0.1 swarm1\n' $CLIENT >>/etc/hosts
@@ -60,15 +63,8 @@ install -D private.crt /etc/docker/certs.d/registry.example.com/ca.crt
 install -D -m 600 ci.pub ~/.ssh/authorized_keys; install -m 600 ci ~/.ssh/id_ed25519
 ssh-keygen -A; systemctl start ssh cron"#;
 
-/// Release 1 serves its page. Release 2 runs, and never passes its health check.
-const PUSH_RELEASES: &str = r#"
-printf secret | docker login --username ci --password-stdin registry.example.com
-for release in '1 "httpd", "-f", "-h", "/www"' '2 "sleep", "1000"'; do
-  image=registry.example.com/app:${release%% *}
-  printf 'FROM busybox\nSTOPSIGNAL SIGKILL\nCMD [%s]\n' "${release#* }" | docker build --quiet --tag $image -
-  docker push --quiet $image
-done
-docker logout registry.example.com"#;
+/// The commands of two releases: the first needs 8 s until it serves its page, and the second fails at once.
+const RELEASES: [&str; 2] = ["sleep 8; exec httpd -f -h /www", "false"];
 
 fn recipe(heading: &str) -> &'static str {
     PAGE.split("\n## ").find(|section| section.starts_with(heading)).unwrap()
@@ -140,13 +136,18 @@ impl Drill<'_> {
 
     fn deploy_from_ci(&self) {
         let recipe = recipe("Deploy from CI");
-        self.run(SPARE, PUSH_RELEASES);
-        self.run(SPARE, &format!("cat >app.yaml <<'end'\n{}end", block(recipe, "yaml")));
-        self.run(SPARE, &format!("cat >deploy.sh <<'end'\n{}end", block(recipe, "sh")));
+        let build = block(recipe.split_once("The job can also build").unwrap().1, "sh");
+        let script = block(recipe, "sh").replace("timeout 600", &format!("{build}timeout 600"));
+        self.run(SPARE, &format!("mkdir -p job/home; cat >job/app.yaml <<'end'\n{}end", block(recipe, "yaml")));
+        self.run(SPARE, &format!("cat >job/deploy.sh <<'end'\n{script}end"));
         let host_key = self.run(1, "cat /etc/ssh/ssh_host_ed25519_key.pub");
         let variables = format!("REGISTRY_USER=ci REGISTRY_PASSWORD=secret HOST_KEY='{}'", host_key.trim());
-        let deploy =
-            |version: u32| self.machines[SPARE - 1].run(&format!("VERSION={version} {variables} sh deploy.sh"));
+        // As in a container job of GitHub, `$HOME` is not the home of the user.
+        let deploy = |version: usize| {
+            let dockerfile = format!("FROM busybox\nSTOPSIGNAL SIGKILL\nCMD {}", RELEASES[version - 1]);
+            let job = format!("HOME=$PWD/home VERSION={version} {variables} sh deploy.sh");
+            self.machines[SPARE - 1].run(&format!("cd job; echo '{dockerfile}' >Dockerfile; {job}"))
+        };
 
         deploy(1).unwrap();
         let failure = deploy(2).unwrap_err();
@@ -159,6 +160,25 @@ impl Drill<'_> {
             "docker service ls --filter name=app_web --format '{{.Replicas}} {{.Image}}'",
             "2/2 registry.example.com/app:1",
         );
+
+        self.run(SPARE, "sed -i 's/order: start-first/&, failure_action: rollback/' job/app.yaml");
+        deploy(2).unwrap();
+        self.wait_for_output("docker service inspect --format '{{.UpdateStatus.State}}' app_web", "rollback_completed");
+    }
+
+    /// The last dump fails, and leaves the good file for the last recipe.
+    fn back_up_and_migrate(&mut self) {
+        let (database, dump) = recipe("Back up PostgreSQL").split_once("\nRun the dump").unwrap();
+        self.follow_on_swarm3(database);
+        self.follow(dump);
+
+        self.follow(recipe("Run a migration"));
+        for failing in ["busybox sh -c 'echo broken; exit 3'", "127.0.0.1:5000/missing"] {
+            let output = self.machines[0].run(&format!("sh migrate.sh {failing}")).unwrap_err();
+            assert!(output.contains("broken") || output.contains("manifest unknown"), "{output}");
+        }
+
+        self.run(1, "docker service update --detach --secret-rm pg_password pg_dump");
     }
 
     /// Returns when cron has run the job, and a further run has begun that fails.
@@ -210,14 +230,15 @@ fn recipes_work_as_printed() {
     cluster.build_without_site();
 
     cluster.ship_own_image();
-    cluster.follow_on_swarm3(recipe("Back up PostgreSQL"));
-    cluster.start_nightly_job();
+    cluster.back_up_and_migrate();
     cluster.deploy_from_ci();
-    for heading in ["Rotate a secret", "Limit the size of logs", "See the CPU and memory"] {
+    cluster.wait_for_subject("pg_dump is down");
+    cluster.start_nightly_job();
+    for heading in ["Rotate a secret", "Change a config file", "Limit the size of logs", "See the CPU and memory"] {
         cluster.follow(recipe(heading));
     }
     cluster.repair_nightly_job();
     cluster.add_and_replace_machines();
 
-    assert_eq!(PAGE.matches("\n## ").count(), 9, "each recipe needs a step in this test");
+    assert_eq!(PAGE.matches("\n## ").count(), 11, "each recipe needs a step in this test");
 }
