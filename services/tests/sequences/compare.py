@@ -20,6 +20,7 @@ DIFFERENCES = {
     "image": "an old task stops only when its successor has its image",
     "order": "an update begins with the first slot",
     "delay": "the slot starts at once",
+    "last-good": "a write follows an unfinished update",
 }
 UNEXPLAINED = "unexplained"
 # These commands may leave the tasks as they are.
@@ -45,6 +46,8 @@ def cause(key: str, swarm: Step, here: Step, before: Step) -> str | None:
     is_missing |= command == "again" and before["last"] == "missing"
     if is_retry and key in ("state", "previous", "running", "kept"):
         return "retry"
+    if key == "previous" and before["state"] in ("paused", "updating") and here[key] == before["previous"]:
+        return "last-good"
     if key == "state" and (command, swarm[key], here[key]) == ("rollback", "rollback_completed", "none"):
         return "no-update"
     if key == "state" and swarm[key] == "none" and here[key] == "completed" and command in REPEATS:
