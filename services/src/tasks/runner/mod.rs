@@ -510,8 +510,10 @@ impl Runner {
             TaskEvent::Prepared => self.own.set_ready(id),
             TaskEvent::Started(started) => self.started(id, started),
             TaskEvent::Stopped(how) => self.own.set_stopped(id, how),
-            TaskEvent::Kept => self.own.set_may_return(id, true),
-            TaskEvent::Ended(Exit { state: State::Running, .. }) => {}
+            TaskEvent::Kept if self.own.get(id).is_some_and(|own| own.record.state == State::Running) => {
+                self.own.set_may_return(id, true);
+            }
+            TaskEvent::Kept | TaskEvent::Ended(Exit { state: State::Running, .. }) => {}
             TaskEvent::Ended(exit) => self.own.set_ended(id, exit),
             TaskEvent::Failed(exit) => self.start_failed(id, exit),
             TaskEvent::Deferred(reason) => {
