@@ -16,8 +16,7 @@ use crate::model::record::TaskRecord;
 use crate::model::task::State;
 
 /// What 0.1.0 writes for a task that runs.
-const RUNNING: &str =
-    r#"{"slot":1,"version":5,"state":"running","rank":0,"at_ms":7,"created_ms":6,"failures":0,"may_return":true,"networks":{},"image":"nginx"}"#;
+const RUNNING: &str = r#"{"slot":1,"version":5,"state":"running","rank":0,"at_ms":7,"created_ms":6,"failures":0,"may_return":true,"networks":{},"image":"nginx"}"#;
 
 /// The service `web`, with one further field of its container.
 fn web_with(field: &str, value: Value) -> Value {
