@@ -1,4 +1,4 @@
-//! Whether the folder behind a volume has the data of its last task: the section "How a disk is recognised" of `docs/volumes.md`. Pure.
+//! Whether the folder behind a volume has the data of its last task: the section "How a disk is recognised" of `docs/volume-rules.md`. Pure.
 //!
 //! The engine's list cannot tell, as a name stays listed while its disk is not mounted. So the agent records on which disk each home is,
 //! and compares that with what the kernel says. `listing.txt` has a row for each rule.

@@ -1,5 +1,5 @@
-//! Where slot 1 starts if it has written to a local folder of the host: the section "A single replica stays with its folder" of
-//! `docs/volumes.md`.
+//! Where slot 1 starts if it has written to a local folder of the host: the section "Folders of the host" of
+//! `docs/volume-rules.md`.
 //!
 //! Unlike a named volume, a folder exists only where an operator has made it, and may have any files. So only a task makes it a home. The
 //! first start never waits, and no other service follows it.

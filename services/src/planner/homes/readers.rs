@@ -1,4 +1,4 @@
-//! What a slot needs for a volume that it only reads: the section "3. A reader reads what the writer wrote" of `docs/volumes.md`.
+//! What a slot needs for a volume that it only reads: the section "3. A reader reads what the writer wrote" of `docs/volume-rules.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! What a slot needs for one volume that it writes: the sections "1. A slot that has a home starts there, or waits" and "2. Where the data is
-//! ambiguous, the task waits and asks" of `docs/volumes.md`.
+//! ambiguous, the task waits and asks" of `docs/volume-rules.md`.
 //!
 //! A slot without a home decides in two matches: what each copy is to the slot, and what follows from the best of these copies. Each arm
 //! names its case, and says what would be lost without it.
