@@ -126,6 +126,9 @@ enum Command {
     /// Run the program of a file on one host of `--real`
     #[command(hide = true)]
     Supervise { job: String },
+    /// Stand in for a service on one host of `--real`
+    #[command(hide = true)]
+    Listen { port: u16 },
     /// Fill the link of one host of `--real`
     #[command(hide = true)]
     Download { host: u8, kilobits_per_s: u32, queue_us: u32 },
@@ -284,6 +287,7 @@ fn main_inner(cli: Cli, out: &mut impl Write) -> anyhow::Result<u8> {
             run(&plan.simulated().map_err(|error| anyhow!(error))?, real, &how, text, out)
         }
         Command::Supervise { job } => commands::real::program::supervisor::supervise(&job, out),
+        Command::Listen { port } => commands::real::instances::listen(port),
         Command::Download { host, kilobits_per_s, queue_us } => {
             commands::real::links::download(host, kilobits_per_s, queue_us)
         }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::scenario::plan::{Fault, What};
+use crate::scenario::plan::{Fault, REBOOT_OFF_US, What};
 use crate::world::host::HostId;
 
 /// The part of a host that a fault changes.
@@ -28,7 +28,7 @@ impl Part {
     /// None: faults of this kind do not undo each other.
     const fn of(what: &What) -> Option<Self> {
         Some(match what {
-            What::Kill { .. } | What::Crash { .. } | What::Leave => Self::Process,
+            What::Kill { .. } | What::Crash { .. } | What::Reboot | What::Leave => Self::Process,
             What::Pause | What::Freeze => Self::Progress,
             What::Slow { .. } => Self::Speed,
             What::Link(_) => Self::Link,
@@ -38,6 +38,7 @@ impl Part {
             What::Clock { .. } => Self::Clock,
             What::NoDescriptors => Self::Descriptors,
             What::ChangeAddress
+            | What::CrashService { .. }
             | What::Net { .. }
             | What::HostilePackets { .. }
             | What::ForgedSpecs { .. }
@@ -82,6 +83,15 @@ impl Overlaps {
     pub(crate) fn of(&self, host: HostId, part: Part) -> impl Iterator<Item = &Lasting> {
         let all = self.lasting.get(&host).into_iter().flatten().rev();
         all.filter(move |lasting| Part::of(&lasting.what) == Some(part))
+    }
+
+    /// Whether a fault keeps the machine off.
+    pub(crate) fn is_off(&self, host: HostId, now_us: u64) -> bool {
+        self.of(host, Part::Process).any(|fault| match fault.what {
+            What::Crash { .. } => true,
+            What::Reboot => now_us >= fault.since_us + REBOOT_OFF_US,
+            _ => false,
+        })
     }
 
     /// The fault that counts on `host` in the place of one that has ended, as if it began now.

@@ -1,5 +1,6 @@
 //! Carries out a plan: all steps in the order of their times, then the outcome.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use gossipd::node::Config;
@@ -10,11 +11,13 @@ use crate::overlaps::{Overlaps, Part};
 use crate::report::events;
 use crate::results::metrics::{self, Measurements};
 use crate::results::outcome::{Matrix, Outcome, Protocol, Second};
-use crate::scenario::plan::{Disk, Fault, Mode, OperatorAction, Plan, What};
+use crate::scenario::periods::Period;
+use crate::scenario::plan::{Disk, Fault, Mode, OperatorAction, Plan, REBOOT_OFF_US, REBOOT_STOP_US, What};
 use crate::scenario::service_workload::TURN_US;
 use crate::scenario::watch_workload::WatcherPlan;
 use crate::scenario::write_workload::WriteKind;
 use crate::world::host::{BUFFER_BYTES, HostFault, HostId};
+use crate::world::named_services::NamedServices;
 use crate::world::promises::LOOK_US;
 use crate::world::requests::RequestMeter;
 use crate::world::rng::RngStreams;
@@ -43,6 +46,9 @@ pub(crate) enum Step {
     /// The on phase of a flapping fault.
     FaultOn(usize),
     FaultOff(usize),
+    /// The machines of a reboot stop their daemons, and later go off.
+    StopDaemons(usize),
+    PowerOff(usize),
     /// One packet or spec that nodes must refuse.
     Attack(usize),
     OperatorAction(usize),
@@ -72,6 +78,9 @@ pub(crate) struct Run {
     /// Traffic and inputs at the end of the last second.
     last_second: (Sent, u64),
     request_meter: RequestMeter,
+    named_services: NamedServices,
+    /// The index of a fault, and a time in which it was on.
+    periods: Vec<(usize, Range<u64>)>,
     measured: Measurements,
     /// The faults are over.
     is_recovering: bool,
@@ -84,18 +93,25 @@ pub fn run_plan(plan: &Plan) -> Outcome {
 
 /// Runs `plan` with a log.
 pub fn run_logged(plan: &Plan, logs: Logs) -> Outcome {
-    run_with(plan, plan.config(), logs)
+    run_with(plan, timeline(plan), plan.config(), logs)
+}
+
+/// Runs `plan` without the audits and the figures of each second. They take a fifth of the time, and change no node.
+pub(crate) fn run_without_audits(plan: &Plan) -> Outcome {
+    let mut steps = timeline(plan);
+    steps.retain(|(_, step)| !matches!(step, Step::Second(_)));
+    run_with(plan, steps, plan.config(), Logs::Off)
 }
 
 /// Runs `plan` with this mutant on every host.
 #[cfg(feature = "mutants")]
 pub fn run_mutant(plan: &Plan, mutant: gossipd::node::Mutant) -> Outcome {
-    run_with(plan, Config { mutant: Some(mutant), ..plan.config() }, Logs::Off)
+    run_with(plan, timeline(plan), Config { mutant: Some(mutant), ..plan.config() }, Logs::Off)
 }
 
-fn run_with(plan: &Plan, config: Config, logs: Logs) -> Outcome {
+fn run_with(plan: &Plan, steps: Vec<(u64, Step)>, config: Config, logs: Logs) -> Outcome {
     let mut run = Run::new(plan.clone(), config, logs);
-    for (at_us, step) in timeline(plan) {
+    for (at_us, step) in steps {
         run.advance(at_us, at_us);
         run.step(&step);
     }
@@ -134,6 +150,10 @@ pub(crate) fn timeline(plan: &Plan) -> Vec<(u64, Step)> {
                 steps.push((at_us + flap.off_us, Step::FaultOn(n)));
                 at_us += flap.off_us + flap.on_us;
             }
+        }
+        if fault.what == What::Reboot {
+            steps.push((fault.at_us + REBOOT_STOP_US, Step::StopDaemons(n)));
+            steps.push((fault.at_us + REBOOT_OFF_US, Step::PowerOff(n)));
         }
         if let What::HostilePackets { every_us } | What::ForgedSpecs { every_us } | What::Lies { every_us } = fault.what
         {
@@ -195,6 +215,8 @@ impl Run {
             }
         }
         let mut run = Self {
+            named_services: NamedServices::new(&plan),
+            periods: Vec::new(),
             plan: Rc::new(plan),
             world,
             active: Vec::new(),
@@ -248,10 +270,23 @@ impl Run {
     /// Measures requests on the way, and begins the aimed faults whose moments come. A measurement follows the steps of its time.
     fn run_world_to(&mut self, until_us: u64) {
         self.begin_due_faults();
-        self.request_meter.measure_before(until_us, &self.plan, &mut self.world, &mut self.measured.requests);
+        self.measure_before(until_us);
         self.world.run_to(until_us);
         while self.begin_due_faults() {
             self.world.run_to(until_us);
+        }
+    }
+
+    fn measure_before(&mut self, until_us: u64) {
+        let plan = &*self.plan;
+        if plan.instances.is_empty() {
+            return self.request_meter.measure_before(until_us, plan, &mut self.world, &mut self.measured.requests);
+        }
+        while self.named_services.is_due_before(until_us) {
+            let period =
+                |(n, time): &(usize, Range<u64>)| Some(Period { fault: plan.faults.get(*n)?, time: time.clone() });
+            let periods: Vec<_> = self.periods.iter().filter_map(period).collect();
+            self.named_services.take_turn(plan, &mut self.world, &periods);
         }
     }
 
@@ -306,6 +341,8 @@ impl Run {
             Step::EndFault(n) => self.end_fault(n),
             Step::FaultOn(n) => self.switch_fault(n, true),
             Step::FaultOff(n) => self.switch_fault(n, false),
+            Step::StopDaemons(n) => self.stop_daemons(n),
+            Step::PowerOff(n) => self.power_off(n),
             Step::Attack(n) => self.attack(n),
             Step::OperatorAction(n) => self.operator_action(n),
             Step::Write(n, turn) => self.write(n, turn),
@@ -366,7 +403,8 @@ impl Run {
             let is_outside =
                 self.plan.recovery.mode == Mode::Core && ids(&fault.hosts).iter().all(|host| !core.contains(host));
             let is_done = matches!(fault.what, What::Leave | What::ChangeAddress);
-            let is_permanent = matches!(fault.what, What::Kill { .. } | What::Crash { .. }) && fault.until_us.is_none();
+            let is_permanent = matches!(fault.what, What::Kill { .. } | What::Crash { .. } | What::CrashService { .. })
+                && fault.until_us.is_none();
             if !is_outside && !is_done && !is_permanent {
                 self.end_fault(n);
             }
@@ -457,9 +495,15 @@ impl Run {
         *active = on;
         self.world.log_event(|| events::fault(&plan, fault, on));
         self.overlaps.switch(fault, on, self.world.now_us());
+        if on {
+            self.periods.push((n, self.world.now_us()..u64::MAX));
+        } else if let Some((_, time)) = self.periods.iter_mut().rfind(|(fault, _)| *fault == n) {
+            time.end = self.world.now_us();
+        }
         match &fault.what {
-            What::Kill { .. } | What::Crash { .. } | What::Leave if on => self.stop_nodes(fault),
-            What::Kill { .. } | What::Crash { .. } | What::Leave => self.restart_nodes(fault),
+            what if what.ends_process() && on => self.stop_nodes(fault),
+            what if what.ends_process() => self.restart_nodes(fault),
+            What::CrashService { .. } => self.world.count_hit(fault.id),
             What::Net { path, effect } if on => self.world.begin_net_fault(fault.id, path, *effect),
             What::Net { .. } => self.world.end_net_fault(fault.id),
             What::Freeze if on => self.world.freeze(&ids(&fault.hosts), fault.id),
@@ -533,8 +577,10 @@ impl Run {
             let mut disks = Vec::new();
             let mut moves = false;
             for fault in ended {
-                let (What::Kill { disk, new_address, .. } | What::Crash { disk, new_address }) = fault.what else {
-                    continue;
+                let (disk, new_address) = match fault.what {
+                    What::Kill { disk, new_address, .. } | What::Crash { disk, new_address } => (disk, new_address),
+                    What::Reboot => (Disk::Intact, false),
+                    _ => continue,
                 };
                 if disk == Disk::Restored && self.world.has_backup(host) {
                     self.world.count_hit(fault.id);
@@ -557,9 +603,33 @@ impl Run {
 
     /// Brings a host without a process into the state that its remaining faults give it.
     fn keep_away(&mut self, host: HostId) {
-        let faults = || self.overlaps.of(host, Part::Process);
-        self.world.set_fault(host, HostFault::Dead, faults().next().map(|fault| fault.id));
-        self.world.set_power(host, !faults().any(|fault| matches!(fault.what, What::Crash { .. })));
+        let latest = self.overlaps.of(host, Part::Process).next();
+        self.world.set_fault(host, HostFault::Dead, latest.map(|fault| fault.id));
+        self.world.set_power(host, !self.overlaps.is_off(host, self.world.now_us()));
+    }
+
+    /// The hosts of a fault, while it is on.
+    fn active_hosts(&self, n: usize) -> Vec<HostId> {
+        let fault = self.plan.faults.get(n).filter(|_| self.active.get(n) == Some(&true));
+        fault.map(|fault| ids(&fault.hosts)).unwrap_or_default()
+    }
+
+    /// The daemons of a reboot get SIGTERM, and announce their restart.
+    fn stop_daemons(&mut self, n: usize) {
+        let grace_s = u16::try_from(self.plan.config().restart_grace.as_secs()).unwrap_or(u16::MAX);
+        for host in self.active_hosts(n) {
+            if grace_s > 0 && self.world.is_running(host) {
+                self.world.announce_maintenance(host, grace_s);
+            } else {
+                self.world.kill(host);
+            }
+        }
+    }
+
+    fn power_off(&mut self, n: usize) {
+        for host in self.active_hosts(n) {
+            self.keep_away(host);
+        }
     }
 
     fn stop_nodes(&mut self, fault: &Fault) {
@@ -585,6 +655,7 @@ impl Run {
                     self.world.crash(host);
                 }
                 What::Kill { announce_s: Some(seconds), .. } => self.world.announce_maintenance(host, seconds),
+                What::Reboot => self.world.announce_shutdown(host),
                 _ => {
                     self.world.watch(host, Status::Left, &observers, false);
                     self.world.leave(host);
@@ -675,13 +746,16 @@ impl Run {
 
     /// The outcome up to now. Bounds and the agreement after the faults have a meaning at the end only.
     pub(crate) fn outcome(&self) -> Outcome {
-        metrics::conclude(&self.plan, &self.world, self.measured.clone())
+        let mut measured = self.measured.clone();
+        if !self.plan.instances.is_empty() {
+            (measured.services, measured.requests) = self.named_services.clients.results();
+        }
+        metrics::conclude(&self.plan, &self.world, measured)
     }
 
     /// Makes the last checks.
     pub(crate) fn finish(&mut self) -> Outcome {
-        let after_end_us = self.plan.span_us + 1;
-        self.request_meter.measure_before(after_end_us, &self.plan, &mut self.world, &mut self.measured.requests);
+        self.measure_before(self.plan.span_us + 1);
         self.measured.agrees_at_end = self.agrees();
         self.world.audit_at_end();
         self.world.check_all();

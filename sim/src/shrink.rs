@@ -197,6 +197,11 @@ fn without_hosts(plan: &Plan, at: usize, count: usize) -> Plan {
         let renumbered = |outage: &Outage| Some(Outage { host: new_number(outage.host)?, ..*outage });
         services.outages = services.outages.iter().filter_map(renumbered).collect();
     }
+    plan.instances.retain_mut(|instance| {
+        let host = new_number(instance.host);
+        instance.host = host.unwrap_or_default();
+        host.is_some()
+    });
     if let Some(hunt) = &mut plan.hunt {
         hunt.calls =
             hunt.calls.iter().filter_map(|call| Some(Call { host: new_number(call.host)?, ..*call })).collect();

@@ -7,3 +7,11 @@ pub(crate) mod plan_text;
 pub(crate) mod real;
 pub(crate) mod report;
 pub(crate) mod sweep;
+
+use std::io::Write as _;
+
+/// Tells the progress, or a warning.
+fn note(text: &str) {
+    // A broken standard error must not end the run.
+    let _ = writeln!(std::io::stderr(), "{text}");
+}

@@ -152,7 +152,7 @@ fn separate_huge(jobs: Vec<Job>, names: &[String], seed: u64) -> (Vec<Job>, Vec<
     (rest, huge.iter().map(Job::name).collect())
 }
 
-fn pool(jobs: usize) -> anyhow::Result<rayon::ThreadPool> {
+pub(super) fn pool(jobs: usize) -> anyhow::Result<rayon::ThreadPool> {
     rayon::ThreadPoolBuilder::new().num_threads(jobs).build().context("cannot start threads")
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gossipd::record::Status;
 
-use super::units;
+use super::{services, units};
 use crate::results::outcome::{CheckResult, Detection, Outcome, Protocol, Second, StatusChange, Verdict};
 use crate::results::percentile::percentile;
 use crate::results::requests::{Incident, Summary};
@@ -161,17 +161,18 @@ pub(crate) fn verdict(outcome: &Outcome) -> (&'static str, String) {
 
 fn verdict_of_judged(outcome: &Outcome) -> (&'static str, String) {
     let (mark, word) = units::verdict(outcome.verdict);
+    let worst_service = services::worst(outcome);
     if outcome.verdict != Verdict::Passed || outcome.regions.is_empty() {
-        return (mark, word.to_owned());
+        return (mark, worst_service.map_or_else(|| word.to_owned(), |worst| format!("{word}; {worst}")));
     }
     let bounds =
         || outcome.expectations.iter().filter(|expectation| expectation.at_least.or(expectation.at_most).is_some());
     let word = if bounds().next().is_some() { word } else { "all nodes agree in the end" };
-    let Some(failures) = failed_requests(outcome) else {
+    let Some(failures) = worst_service.or_else(|| failed_requests(outcome)) else {
         let requests = if outcome.requests.is_empty() { "" } else { ", and all requests succeeded" };
         return (mark, format!("{word}{requests}"));
     };
-    if bounds().any(|expectation| expectation.name.starts_with("requests_")) {
+    if bounds().any(|expectation| expectation.name.starts_with("requests_")) || services::is_worst_bounded(outcome) {
         (mark, format!("{word}; {failures}"))
     } else {
         (WARNING, format!("{failures}; {word}"))

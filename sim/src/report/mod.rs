@@ -17,6 +17,7 @@ mod page;
 mod rare_states;
 #[cfg(test)]
 pub(crate) mod sample;
+mod services;
 mod spreads;
 mod style;
 mod summary;
@@ -29,8 +30,9 @@ pub use self::judged::judged;
 pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
 pub use self::rare_states::rare_states;
+pub use self::services::{service_rows, worst_first};
 pub use self::text::{brief_text, down_rows, idle_checks, request_rows, table, text};
-pub use self::units::round_span;
+pub use self::units::{counted, round_span};
 use crate::results::outcome::Outcome;
 
 /// A run, and the run to compare it with.

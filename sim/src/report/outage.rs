@@ -8,9 +8,10 @@ use serde::Serialize;
 
 use super::charts::{FOOT, LANE, LEFT, Timeline, WIDTH};
 use super::svg::{Anchor, Svg};
-use super::{Pair, units};
+use super::{Pair, services, units};
 use crate::results::outcome::{FaultLane, Outcome, Region, Requests, StatusChange, names};
 use crate::results::requests::{Incident, Summary, with_lengths};
+use crate::results::services::Outage;
 
 /// Reports about one region that end within this time of each other are shown as one.
 const SAME_US: u64 = 4_000_000;
@@ -44,31 +45,69 @@ pub(super) fn requests_in_words(outcome: &Outcome, region: Option<usize>) -> Str
 
 /// A bar for the clients of each region, and series. Its red part is the share of requests that failed.
 pub(super) fn requests(timeline: &Timeline, pair: &Pair<'_>) -> String {
+    let mut rows = Vec::new();
+    for (n, region) in pair.ours.regions.iter().enumerate() {
+        for (_, series, outcome) in pair.each().filter(|(_, _, outcome)| !outcome.requests.is_empty()) {
+            let label = format!(
+                "clients in {}{}: {}",
+                region.name,
+                series_of(pair, series),
+                requests_in_words(outcome, Some(n))
+            );
+            rows.push(Bar { label, samples: &outcome.requests, region: Some(n) });
+        }
+    }
+    bars(timeline, &rows)
+}
+
+/// The same for each named service and tag, the worst first. A bar shows the region in which the most requests failed.
+pub(super) fn service_requests(timeline: &Timeline, pair: &Pair<'_>) -> String {
+    let mut rows = Vec::new();
+    for (ours, _) in services::worst_first(pair.ours) {
+        for (_, series, outcome) in pair.each() {
+            let Some(service) = outcome.services.iter().find(|service| service.name == ours.name) else { continue };
+            let words = services::words(&outcome.regions, service, &Outage::of(&outcome.regions, &service.requests));
+            let label = format!("{}{}: {words}", service.name, series_of(pair, series));
+            rows.push(Bar { label, samples: &service.requests, region: None });
+        }
+    }
+    bars(timeline, &rows)
+}
+
+fn series_of(pair: &Pair<'_>, series: &str) -> String {
+    if pair.before.is_some() { format!(" ({series})") } else { String::new() }
+}
+
+/// The requests of some clients over time.
+struct Bar<'a> {
+    label: String,
+    samples: &'a [Requests],
+    /// None: the worst region at each time.
+    region: Option<usize>,
+}
+
+fn bars(timeline: &Timeline, rows: &[Bar<'_>]) -> String {
     const ROW: f64 = 40.0;
     const GAP: f64 = 26.0;
-    let rows: Vec<_> = (0..pair.ours.regions.len())
-        .flat_map(|region| pair.each().map(move |(_, name, outcome)| (region, name, outcome)))
-        .filter(|(_, _, outcome)| !outcome.requests.is_empty())
-        .collect();
     let bottom = (ROW + GAP) * rows.len() as f64 + 6.0;
     let mut svg = Svg::new(WIDTH, bottom + FOOT, "Requests that reach a healthy endpoint, over time");
     timeline.frame(&mut svg, 0.0, bottom);
-    for (n, (region, series, outcome)) in rows.into_iter().enumerate() {
+    for (n, bar) in rows.iter().enumerate() {
         let top = (ROW + GAP) * n as f64 + GAP - 6.0;
-        let of = outcome.regions.get(region).map_or("", |region| region.name.as_str());
-        let series = if pair.before.is_some() { format!(" ({series})") } else { String::new() };
-        let summary = requests_in_words(outcome, Some(region));
-        svg.text((LEFT, top - 6.0), Anchor::Start, "row-label", &format!("clients in {of}{series}: {summary}"));
+        svg.text((LEFT, top - 6.0), Anchor::Start, "row-label", &bar.label);
         svg.text((LEFT - 8.0, top + 9.0), Anchor::End, "tick", "100 %");
         svg.text((LEFT - 8.0, top + ROW), Anchor::End, "tick", "0");
-        draw_shares(timeline, &mut svg, (region, outcome), (top, ROW));
+        draw_shares(timeline, &mut svg, bar, (top, ROW));
     }
     svg.finish()
 }
 
-fn draw_shares(timeline: &Timeline, svg: &mut Svg, (region, outcome): (usize, &Outcome), (top, height): (f64, f64)) {
-    let samples: Vec<_> = with_lengths(&outcome.requests).collect();
-    let share = |sample: &Requests| sample.ppm.get(region).copied().flatten();
+fn draw_shares(timeline: &Timeline, svg: &mut Svg, bar: &Bar<'_>, (top, height): (f64, f64)) {
+    let samples: Vec<_> = with_lengths(bar.samples).collect();
+    let share = |sample: &Requests| match bar.region {
+        Some(region) => sample.ppm.get(region).copied().flatten(),
+        None => sample.ppm.iter().flatten().copied().min(),
+    };
     for equal in samples.chunk_by(|(earlier, _), (next, _)| share(earlier) == share(next)) {
         let (Some((first, _)), Some((last, length_us))) = (equal.first(), equal.last()) else { continue };
         let (from, to) = (timeline.x(first.at_us), timeline.x(last.at_us + length_us));
@@ -129,7 +168,7 @@ pub(super) fn node_states() -> [(&'static str, &'static str); 5] {
 }
 
 pub(super) fn stops(kind: &str) -> bool {
-    matches!(kind, "crash" | "kill" | "leave" | "restart-announced")
+    matches!(kind, "crash" | "kill" | "leave" | "reboot" | "restart-announced")
 }
 
 /// When something is true for each host: intervals, by host.

@@ -5,7 +5,7 @@
 use super::charts::{self, Timeline};
 use super::style::STYLE;
 use super::units::{self, escape};
-use super::{Pair, figures, history, matrix, outage, spreads};
+use super::{Pair, figures, history, matrix, outage, services, spreads};
 use crate::results::compare::ratio;
 use crate::results::outcome::{CHANGES_MAX, CheckResult, Expectation, Outcome, Protocol, Verdict};
 
@@ -231,8 +231,13 @@ fn for_users(timeline: &Timeline, pair: &Pair<'_>) -> String {
     let mut out = String::new();
     for (_, series, outcome) in pair.each().filter(|(_, _, outcome)| !outcome.requests.is_empty()) {
         let series = if pair.before.is_some() { format!(" ({series})") } else { String::new() };
-        let words = outage::requests_in_words(outcome, None);
-        out.push_str(&format!("<p class=\"lead\">Requests{}: {}.</p>\n", escape(&series), escape(&words)));
+        if outcome.services.is_empty() {
+            let words = outage::requests_in_words(outcome, None);
+            out.push_str(&format!("<p class=\"lead\">Requests{}: {}.</p>\n", escape(&series), escape(&words)));
+        } else {
+            let head = format!("what its clients saw{series}");
+            out.push_str(&table(&["service", &head], &escaped(services::service_rows(outcome)), &[]));
+        }
     }
     for check in pair.before.iter().filter(|before| before.is_real).flat_map(|real| &real.checks) {
         if check.failed > 0 {
@@ -253,7 +258,9 @@ fn for_users(timeline: &Timeline, pair: &Pair<'_>) -> String {
     let keys = legend(&areas(&[(12, "ready", "reached a healthy endpoint"), (12, "down", "failed")]));
     let note = "Each node sends its requests to a random endpoint of those that it lists as usable. A node that is only \
                 suspected gets none, so requests succeed again before the node is listed as down.";
-    if !pair.ours.requests.is_empty() {
+    if !pair.ours.services.is_empty() {
+        out.push_str(&figure("Requests for each service", &keys, &outage::service_requests(timeline, pair), note));
+    } else if !pair.ours.requests.is_empty() {
         out.push_str(&figure("Requests", &keys, &outage::requests(timeline, pair), note));
     }
     let keys = legend(&areas(&outage::node_states().map(|(class, word)| (12, class, word))));

@@ -76,6 +76,7 @@ fn blank(scenario: &str, about: &str, protocol: Protocol, nodes: usize, span_us:
         matrices: Vec::new(),
         regions: Vec::new(),
         requests: Vec::new(),
+        services: Vec::new(),
     }
 }
 

@@ -52,6 +52,8 @@ fn event(lane: &FaultLane, nodes: usize) -> String {
         "drain" => format!("an operator drained {who}"),
         kind if is_write(lane) => format!("the change `{kind}` was made for {who}"),
         "crash" => format!("{who} lost power"),
+        "reboot" => format!("{who} began to reboot, and stayed away"),
+        "crash-service" => format!("{who} crashed"),
         "kill" if lane.to_us.is_none() => format!("gossipd was killed on {who}"),
         "kill" => format!("gossipd was killed on {who}, and stayed away"),
         "restart-announced" => format!("{who} announced a restart, and stayed away"),
@@ -122,7 +124,9 @@ fn agreement(outcome: &Outcome) -> String {
         Some(0) => "at once".to_owned(),
         Some(us) => format!("within {}", units::round_span(*us)),
     };
-    let stays = |lane: &FaultLane| lane.to_us.is_none() && !stops(&lane.kind) && lane.kind != "change-address";
+    let stays = |lane: &FaultLane| {
+        lane.to_us.is_none() && !stops(&lane.kind) && !matches!(lane.kind.as_str(), "change-address" | "crash-service")
+    };
     match outcome.faults.as_slice() {
         [] => format!("Once started, the nodes agreed {when}."),
         faults if faults.iter().any(stays) => "A fault stayed, and the healthy nodes agreed in time.".to_owned(),

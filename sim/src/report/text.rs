@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use super::figures::{self, Alarms, Latencies};
 use super::grid::grid;
 use super::outage::{self, DownReport};
-use super::{history, summary, units};
+use super::{history, services, summary, units};
 use crate::results::outcome::{FaultLane, Outcome, Protocol, Region, Verdict};
 use crate::results::percentile::percentile;
+use crate::results::services::split_figure;
 
 /// The number of faults printed.
 const LANES_MAX: usize = 12;
@@ -40,7 +41,11 @@ fn text_with(outcome: &Outcome, further: &[(&str, String)]) -> String {
     let mut out = headline(outcome);
     let parts = [
         ("events", faults(outcome)),
-        ("requests", grid(&request_rows(outcome), &[], 2)),
+        if outcome.services.is_empty() {
+            ("requests", grid(&request_rows(outcome), &[], 2))
+        } else {
+            ("services", grid(&services::service_rows(outcome), &[], 2))
+        },
         ("listed as down", downs(outcome)),
         ("expected", expected(outcome)),
         ("checks", checks(outcome)),
@@ -130,8 +135,11 @@ fn downs(outcome: &Outcome) -> String {
 }
 
 fn expected(outcome: &Outcome) -> String {
-    let figure =
-        |name: &String| units::meaning(name).map_or_else(|| name.clone(), |meaning| format!("{meaning} ({name})"));
+    let figure = |name: &String| match (split_figure(name), units::meaning(name)) {
+        (Some((_, key)), _) => format!("{} ({key})", units::name(name)),
+        (None, Some(meaning)) => format!("{meaning} ({name})"),
+        (None, None) => name.clone(),
+    };
     let judged = outcome.expectations.iter().map(|expectation| {
         let mark = if expectation.holds { "✓" } else { "✗" };
         let actual =

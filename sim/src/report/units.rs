@@ -1,6 +1,7 @@
 //! Formats numbers, times and names, for text and HTML.
 
 use crate::results::outcome::{Expectation, FaultLane, Protocol, Verdict};
+use crate::results::services::split_figure;
 
 /// Ranges of hosts that are named. The rest is only counted.
 const NAMED_MAX: usize = 6;
@@ -95,8 +96,19 @@ pub(crate) fn percent(ppm: u64) -> String {
     format!("{} %", fraction(ppm, 10_000, digits))
 }
 
+/// The same without trailing zeros: `50 %`.
+pub(super) fn round_percent(ppm: u64) -> String {
+    trimmed(&percent(ppm))
+}
+
 /// The name of a figure as words, without its unit.
 pub(crate) fn name(figure: &str) -> String {
+    match split_figure(figure) {
+        Some((service, "down_ms")) => return format!("{service}: time down"),
+        Some((service, "disturbed_ms")) => return format!("{service}: time with failing requests"),
+        Some((service, _)) => return format!("{service}: lowest share of successful requests"),
+        None => {}
+    }
     let bare = ["_us", "_ppm", "_bytes_per_s"].iter().find_map(|unit| figure.strip_suffix(unit));
     bare.unwrap_or(figure).replace("busy_", "CPU_use_").replace('_', " ")
 }
@@ -218,7 +230,7 @@ pub(super) fn effect(kind: &str, hits: u64) -> String {
 }
 
 /// A number with its noun: `1 node`, `1,000 nodes`.
-pub(super) fn counted(count: u64, noun: &str) -> String {
+pub fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
 }
 

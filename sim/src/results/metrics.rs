@@ -27,16 +27,19 @@
 //! | `lost_tables_max_us`, `lost_tables_shown` | until no node shows the tables of a lost disk without a mark; lost tables still shown |
 //! | `watcher_changes`, `_snapshots`, `_resumed`, `_gone`, `_lagged` | changes that watchers received; sessions with a snapshot, resumed, not resumable, and ended by a lag |
 //! | `requests_disturbed_us`, `requests_lowest_ppm` | how long less than 99 % of the requests reached a healthy endpoint, and the lowest share; with `[[region]]` only |
+//! | `service.NAME.down_ms`, `.disturbed_ms`, `.lowest_ppm` | [`services::Outage`] of each named service and tag |
 //! | `conflicts`, `yielded` | hosts that reported a duplicate node id, and that yielded it |
 //! | `buffer_drops`, `rpc_failures`, `rpcs`, `queue_max`, `events` | totals of the run |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{
-    CheckResult, Detection, Expectation, FaultLane, Matrix, Outcome, Requests, Second, StatusChange, Verdict,
+    CheckResult, Detection, Expectation, FaultLane, Matrix, Outcome, Requests, Second, ServiceRequests, StatusChange,
+    Verdict,
 };
 use super::percentile::percentile;
 use super::requests::Summary;
+use super::services;
 use crate::report::units;
 use crate::scenario::plan::{Bound, Plan, Recovery};
 use crate::world::host::{HostId, Spent, Totals};
@@ -143,6 +146,7 @@ pub(crate) struct Measurements {
     pub(crate) convergence: Vec<(u64, u32)>,
     pub(crate) matrices: Vec<Matrix>,
     pub(crate) requests: Vec<Requests>,
+    pub(crate) services: Vec<ServiceRequests>,
     /// Time from the last start until all nodes agreed, before the first fault.
     pub(crate) formed_us: Option<u64>,
     /// Time from the end of the faults until all nodes agreed.
@@ -154,6 +158,7 @@ pub(crate) struct Measurements {
 pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Outcome {
     let mut figures = figures(plan, world, &measured);
     figures.extend(Summary::figures(&plan.named_regions(), &measured.requests));
+    figures.extend(services::figures(&plan.named_regions(), &measured.services));
     let expectations = expectations(&plan.bounds, &figures);
     let faults = lanes(plan, world, &measured);
     let mut checks = world.checks().results();
@@ -164,7 +169,7 @@ pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Ou
     let converged = measured.agrees_at_end && measured.recovered_us.is_some_and(|us| us <= plan.recovery.within_us);
     checks.extend(plan.hunt.is_none().then(|| agreement(plan, world, (measured.recovered_us, converged))));
     let verdict = verdict(&checks, converged, &expectations);
-    let Measurements { seconds, convergence, matrices, requests, .. } = measured;
+    let Measurements { seconds, convergence, matrices, requests, services, .. } = measured;
     Outcome {
         scenario: plan.scenario.clone(),
         about: plan.about.clone(),
@@ -190,6 +195,7 @@ pub(crate) fn conclude(plan: &Plan, world: &World, measured: Measurements) -> Ou
         matrices,
         regions: plan.named_regions(),
         requests,
+        services,
     }
 }
 

@@ -7,3 +7,4 @@ pub mod metrics;
 pub mod outcome;
 pub(crate) mod percentile;
 pub mod requests;
+pub mod services;

@@ -175,6 +175,18 @@ pub struct Requests {
     pub ppm: Vec<Option<u32>>,
 }
 
+/// The requests for one named service, or for one of its tags.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceRequests {
+    /// What clients ask for: `db`, or `primary.db`.
+    pub name: String,
+    /// The services agent runs it. The run does not show its rescheduling.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_container: bool,
+    /// Each sample holds until the next one.
+    pub requests: Vec<Requests>,
+}
+
 /// A region with its hosts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Region {
@@ -262,6 +274,9 @@ pub struct Outcome {
     /// Requests over time, if the regions have names. Each sample holds until the next one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<Requests>,
+    /// The same for each named service and each tag. `requests` is then the mean over the services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<ServiceRequests>,
 }
 
 /// Hosts of one region that are named one by one.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
-use gossipd::record::near::{Nearness, PREFER_LABEL, Place};
+use gossipd::record::near::Nearness;
 
 use super::outcome::{Region, Requests};
+use crate::scenario::nodes::Location;
 use crate::scenario::plan::{PPM, Plan};
 
 /// Requests are measured from this time, when the cluster has formed.
@@ -31,14 +32,10 @@ pub fn successful_ppm(answers: impl Iterator<Item = bool>) -> u32 {
 /// endpoint. `unreached`: the hosts that the client's node does not reach itself.
 pub(crate) fn are_used(plan: &Plan, client: usize, owners: &[usize], unreached: &[usize]) -> Vec<bool> {
     let id = |host: &usize| NodeId::from_bytes((*host as u128).to_be_bytes());
-    let names: Vec<_> =
-        plan.hosts.iter().map(|host| [host.region, host.zone].map(|number| number.to_string())).collect();
-    let place = |host: usize| {
-        names.get(host).map_or_else(Place::default, |[region, zone]| Place { region: Some(region), zone: Some(zone) })
-    };
+    let locations: Vec<_> = (0..plan.hosts.len()).map(|host| plan.location(host)).collect();
+    let place = |host: usize| locations.get(host).map(Location::place).unwrap_or_default();
     let nearness = Nearness::new(id(&client), place(client), owners.iter().map(|host| (id(host), place(*host))));
-    let labels =
-        plan.preference().map(|wanted| (PREFER_LABEL.to_owned(), wanted.word().to_owned())).into_iter().collect();
+    let labels = plan.preference_labels();
     let endpoints = owners.iter().map(|host| (id(host), &labels));
     let priorities = nearness.with_unreached(unreached.iter().map(id)).priorities(endpoints);
     priorities.into_iter().map(|priority| priority == 0).collect()

@@ -114,6 +114,7 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         profile: if number % 2 == seed % 2 { Profile::Patient } else { Profile::Lan },
         is_profile_assumed: false,
         down_after_ms: None,
+        restart_grace_s: None,
         forget_after_us: None,
         idle_faults: false,
         checks: Vec::new(),
@@ -129,18 +130,17 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         faults,
         operator_actions: Vec::new(),
         write_loads: write_loads(nodes),
+        instances: Vec::new(),
         services: None,
-        watchers: vec![WatcherPlan {
-            on: (0..nodes).collect(),
-            at_us: 0,
-            every_us: 100_000,
-            bytes: None,
-            stalls_us: None,
-            drops_every: Some(5),
-        }],
+        watchers: vec![watcher(nodes)],
         history: 256,
         program: None,
         hunt: None,
         hosts: (0..nodes).map(host).collect(),
     })
+}
+
+fn watcher(nodes: usize) -> WatcherPlan {
+    let on = (0..nodes).collect();
+    WatcherPlan { on, at_us: 0, every_us: 100_000, bytes: None, stalls_us: None, drops_every: Some(5) }
 }

@@ -9,6 +9,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
+use super::nodes::NodeFile;
 use super::plan::{Costs, Disk, Mode, Profile};
 use super::program::{Program, ServiceBounds, Target};
 
@@ -199,6 +200,8 @@ pub struct ScenarioEvent {
     /// It restarts at a new address.
     #[serde(default)]
     pub new_address: bool,
+    /// The service that crashes.
+    pub service: Option<String>,
     /// It announces a maintenance window of this many seconds.
     pub announce_s: Option<u16>,
     /// The hosts whose operators set a spec, each for itself; the first host by default.
@@ -244,16 +247,16 @@ pub enum Prefer {
 pub struct RegionFile {
     /// The name. The hosts are called `NAME-1`, `NAME-2`, ….
     pub name: String,
-    /// The number of hosts.
+    /// The number of hosts, beside those of `[[node]]`.
+    #[serde(default)]
     pub nodes: usize,
     /// The number of zones. They are called `NAME-a`, `NAME-b`, …, and hosts are assigned to them in turn.
     #[serde(default = "one")]
     pub zones: u32,
     /// The number of managers: the first hosts. Default: 1 in the first region, and 0 in all others.
     pub managers: Option<usize>,
-    /// The number of endpoints on each host.
-    #[serde(default = "one")]
-    pub endpoints: u32,
+    /// The number of endpoints without a name on each of these hosts. Default: 1, or 0 in a file with `[[service]]`.
+    pub endpoints: Option<u32>,
     /// Round-trip times to other regions, in milliseconds. Default: 30.
     #[serde(default)]
     pub rtt_ms: BTreeMap<String, u64>,
@@ -261,6 +264,58 @@ pub struct RegionFile {
 
 const fn one() -> u32 {
     1
+}
+
+impl RegionFile {
+    /// A region that only nodes name.
+    pub(super) const fn implied(name: String) -> Self {
+        Self { name, nodes: 0, zones: 1, managers: None, endpoints: None, rtt_ms: BTreeMap::new() }
+    }
+}
+
+/// A `[[service]]`: endpoints of one service with the same settings. Several entries may have one name.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ServiceFile {
+    /// The name that clients ask for.
+    pub name: String,
+    /// The nodes on which it runs.
+    pub hosts: Selector,
+    /// The number of endpoints on each of them.
+    #[serde(default = "one")]
+    pub endpoints: u32,
+    /// Further names of these endpoints: `TAG.NAME`.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// The share of the traffic of each endpoint. Default: 1.
+    pub weight: Option<u16>,
+    /// Which clients they serve first: `node`, `zone` or `region`. Default: as the file prefers.
+    pub prefer: Option<String>,
+    /// While fewer endpoints are near, the next nearest ones take traffic, too.
+    pub prefer_min: Option<u16>,
+    /// From the boot of a machine until the service answers, in milliseconds.
+    pub start_ms: Option<u32>,
+    /// Time between two health checks, in milliseconds. 0: it has no check.
+    pub check_interval_ms: Option<u32>,
+    /// Failed checks in a row that make an endpoint unhealthy.
+    pub check_fall: Option<u32>,
+    /// Passed checks in a row that enable it again.
+    pub check_rise: Option<u32>,
+    /// The services agent runs it, and could start it elsewhere.
+    #[serde(default)]
+    pub container: bool,
+}
+
+/// `[expect.service.NAME]` in a file with `[[service]]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OutageBounds {
+    /// How long it is down, in milliseconds.
+    pub down_ms: Option<Range>,
+    /// How long any request fails, in milliseconds.
+    pub disturbed_ms: Option<Range>,
+    /// The lowest share of successful requests in a region, in parts per million.
+    pub lowest_ppm: Option<Range>,
 }
 
 /// Local watchers of the event stream, one on each host.
@@ -386,6 +441,12 @@ pub struct File {
     /// Regions with names.
     #[serde(default)]
     pub region: Vec<RegionFile>,
+    /// Nodes with names.
+    #[serde(default)]
+    pub node: Vec<NodeFile>,
+    /// Services with names.
+    #[serde(default)]
+    pub service: Vec<ServiceFile>,
     /// The number of nodes. Without `[[region]]` only.
     #[serde(default)]
     pub nodes: usize,
@@ -403,6 +464,8 @@ pub struct File {
     pub profile: Option<Profile>,
     /// How long a suspect may be silent, as `down_after_ms` in the daemon's configuration. Default: as in the profile.
     pub down_after_ms: Option<u32>,
+    /// The window that a daemon announces before a reboot, as `restart_grace` in its configuration. Default: 10.
+    pub restart_grace_s: Option<u16>,
     /// How nodes start.
     #[serde(default)]
     pub start: Start,
@@ -434,9 +497,12 @@ pub struct File {
     pub checks: Vec<String>,
     /// A program of the user on each host.
     pub program: Option<Program>,
-    /// `[expect.service]`, which is read apart from the figures.
+    /// `[expect.service]` for the tasks of a program, which is read apart from the figures.
     #[serde(skip)]
     pub services: BTreeMap<String, ServiceBounds>,
+    /// The same section for the services of `[[service]]`.
+    #[serde(skip)]
+    pub outages: BTreeMap<String, OutageBounds>,
     /// Bounds on figures.
     #[serde(default)]
     pub expect: BTreeMap<String, Range>,

@@ -16,6 +16,8 @@ const OF_NETWORK: [&str; 6] = ["from", "to", "both", "pairs", "ring_reach", "udp
 pub enum EventClass {
     /// A process or a host.
     HostFault,
+    /// The services of a host, which stop.
+    Stop,
     /// The packets between hosts.
     NetworkFault,
     /// What operators want of nodes.
@@ -25,7 +27,7 @@ pub enum EventClass {
 }
 
 /// Name, class and own fields of each kind.
-pub const KINDS: [(&str, EventClass, &[&str]); 31] = [
+pub const KINDS: [(&str, EventClass, &[&str]); 33] = [
     ("crash", EventClass::HostFault, &["disk", "new_address", "clear"]),
     ("kill", EventClass::HostFault, &["disk", "new_address", "announce_s", "target"]),
     ("leave", EventClass::HostFault, &[]),
@@ -42,6 +44,8 @@ pub const KINDS: [(&str, EventClass, &[&str]); 31] = [
     ("hostile-packets", EventClass::HostFault, &["every_us"]),
     ("forged-specs", EventClass::HostFault, &["every_us"]),
     ("lies", EventClass::HostFault, &["every_us"]),
+    ("reboot", EventClass::Stop, &["for_ms"]),
+    ("crash-service", EventClass::Stop, &["service", "for_ms", "on_ms", "off_ms"]),
     ("cut", EventClass::NetworkFault, &[]),
     ("loss", EventClass::NetworkFault, &["ppm"]),
     ("burst", EventClass::NetworkFault, &["ppm", "enter_ppm", "leave_ppm"]),
@@ -66,8 +70,8 @@ const HINTS: [(&[&str], &str); 5] = [
         "`cut` makes `hosts` unreachable for all others",
     ),
     (
-        &["restart", "reboot", "power-off", "down"],
-        "`crash` with `for_ms` lets machines restart, and `kill` lets processes restart",
+        &["restart", "shutdown", "power-off", "down"],
+        "`reboot` restarts machines in order, `crash` cuts their power, and `kill` with `for_ms` restarts daemons",
     ),
     (
         &["drain", "activate", "active", "availability"],
@@ -103,7 +107,7 @@ pub(super) fn check(event: &Table) -> Result<(), Mistake> {
     let of_class: &[&[&str]] = match class {
         EventClass::HostFault => &[&OF_FAULT],
         EventClass::NetworkFault => &[&OF_FAULT, &OF_NETWORK],
-        EventClass::Operator | EventClass::Write => &[],
+        EventClass::Stop | EventClass::Operator | EventClass::Write => &[],
     };
     let fields: Vec<_> = [&COMMON[..], own].into_iter().chain(of_class.iter().copied()).flatten().copied().collect();
     let Some(wrong) = event.keys().find(|key| !fields.contains(&key.as_str())) else { return Ok(()) };

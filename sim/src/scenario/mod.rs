@@ -4,18 +4,22 @@
 //! parameter of that name. The result is a [`file::File`]. `[grid]` makes a variant of each combination of its lists.
 //!
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
-//! * `regions`, `select`: hosts by region and by selector; `resolve`: from a file to a plan;
+//! * `regions`, `nodes`, `select`: hosts by region, by name and by selector; `named_services`: `[[service]]`; `resolve`: from a file to a plan;
 //! * `hunt`, `random_faults`, `random_pressure`, `random_regions`, `random_services`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios; `default_profile`: their twins with `patient`;
-//! * `plan`: the plan; `write_workload`, `service_workload`, `watch_workload`: its writes, services and local watchers; `program`, `task_hosts`: a user's program.
+//! * `plan`: the plan; `instances`, `periods`: its named services; `write_workload`, `service_workload`, `watch_workload`: its writes, generated services and local watchers; `program`, `task_hosts`: a user's program.
 
 pub mod catalogue;
 mod default_profile;
 pub mod exhaustive_partitions;
 pub mod file;
 pub mod hunt;
+pub mod instances;
 pub mod kinds;
 mod mistake;
+mod named_services;
+pub mod nodes;
+pub mod periods;
 pub mod plan;
 pub mod program;
 pub mod random_faults;
@@ -38,7 +42,7 @@ use std::path::Path;
 use gossipd::record::{decode_text, is_hidden};
 use toml::{Table, Value};
 
-use self::file::{File, SweepRange};
+use self::file::{File, RegionFile, SweepRange};
 use self::mistake::Mistake;
 use self::plan::Plan;
 use crate::results::aggregate::SweepBound;
@@ -261,9 +265,20 @@ impl Scenario {
         }
         let services =
             table.get_mut("expect").and_then(Value::as_table_mut).and_then(|expect| expect.remove("service"));
-        let services = services.map(mistake::deserialize).transpose();
-        let services = services.map_err(|error| error.within("service").within("expect"))?.unwrap_or_default();
-        Ok(File { services, ..mistake::deserialize(table)? })
+        let mut file: File = mistake::deserialize(table)?;
+        let in_expect = |error: Mistake| error.within("service").within("expect");
+        match services {
+            Some(bounds) if file.service.is_empty() => {
+                file.services = mistake::deserialize(bounds).map_err(in_expect)?
+            }
+            Some(bounds) => file.outages = mistake::deserialize(bounds).map_err(in_expect)?,
+            None => {}
+        }
+
+        let declared: Vec<_> = file.region.iter().map(|region| region.name.as_str()).collect();
+        let further = nodes::further_regions(&file.node, &declared)?;
+        file.region.extend(further.into_iter().map(RegionFile::implied));
+        Ok(file)
     }
 
     /// A variant for each combination of the lists in `[grid]`.

@@ -2,16 +2,19 @@
 //!
 //! `resolve` makes a plan from a scenario and a seed; `run` carries it out.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use gossipd::node::Config;
-use gossipd::record::near::Preference;
+use gossipd::record::near::{PREFER_LABEL, Preference};
 use gossipd::record::spec::{SpecValue, TokenLimits};
 use gossipd::record::{Availability, Role};
 use serde::{Deserialize, Serialize};
 
 use super::hunt::parts::{Call, Hunt};
+use super::instances::Instance;
+use super::nodes::Location;
 use super::program::ProgramPlan;
 use super::service_workload::ServicesPlan;
 use super::watch_workload::WatcherPlan;
@@ -23,6 +26,11 @@ pub const PPM: u32 = 1_000_000;
 
 /// Ids reserved for the faults of one event of a file.
 pub const IDS_PER_EVENT: u64 = 100_000;
+
+/// So long after the announcement of a shutdown, systemd stops the services and the daemon (`gossipd-shutdown.service`).
+pub const REBOOT_STOP_US: u64 = 2_000_000;
+/// So long after that announcement, the machine is off.
+pub const REBOOT_OFF_US: u64 = 3_000_000;
 
 /// A set of constants for the nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +139,9 @@ pub struct HostPlan {
     /// It is attached to the first network before the run.
     #[serde(skip_serializing_if = "is_default")]
     pub attached: bool,
+    /// The labels of a `[[node]]`; none: they follow from `region` and `zone`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub location: Option<Location>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -296,6 +307,13 @@ pub enum What {
         /// It restarts at a new address.
         new_address: bool,
     },
+    /// The machine announces its shutdown, stops its services and its daemon, and goes off. It boots when the fault ends.
+    Reboot,
+    /// The instances of a named service end. They answer again when the fault ends.
+    CrashService {
+        /// Its name.
+        service: String,
+    },
     /// The process is stopped (SIGSTOP); its kernel continues.
     Pause,
     /// The whole machine stands still, as in a live migration. Its kernel answers no packet.
@@ -362,7 +380,7 @@ pub enum What {
 impl What {
     /// Whether the process ends.
     pub const fn ends_process(&self) -> bool {
-        matches!(self, Self::Kill { .. } | Self::Crash { .. } | Self::Leave)
+        matches!(self, Self::Kill { .. } | Self::Crash { .. } | Self::Reboot | Self::Leave)
     }
 
     /// Its name in reports.
@@ -371,6 +389,8 @@ impl What {
             Self::Kill { announce_s: Some(_), .. } => "restart-announced",
             Self::Kill { .. } => "kill",
             Self::Crash { .. } => "crash",
+            Self::Reboot => "reboot",
+            Self::CrashService { .. } => "crash-service",
             Self::Pause => "pause",
             Self::Freeze => "freeze",
             Self::Link(_) => "link",
@@ -588,6 +608,9 @@ pub struct Plan {
     /// `down_after_ms` of all nodes; none: that of the profile.
     #[serde(default, skip_serializing_if = "is_default")]
     pub down_after_ms: Option<u32>,
+    /// `restart_grace` of all nodes; none: the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restart_grace_s: Option<u16>,
     /// `forget_after` of all nodes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forget_after_us: Option<u64>,
@@ -627,6 +650,9 @@ pub struct Plan {
     /// Writes of endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub write_loads: Vec<WriteLoad>,
+    /// The instances of the named services.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub instances: Vec<Instance>,
     /// Services with checks and leases on all hosts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub services: Option<ServicesPlan>,
@@ -651,7 +677,13 @@ impl Plan {
     pub fn config(&self) -> Config {
         let profile = self.profile.config();
         let late_answer = self.down_after_ms.map_or(profile.late_answer, |ms| Duration::from_millis(ms.into()));
-        let config = Config { late_answer, forget_after: self.forget_after_us.map(Duration::from_micros), ..profile };
+        let restart_grace = self.restart_grace_s.map_or(profile.restart_grace, |s| Duration::from_secs(s.into()));
+        let config = Config {
+            late_answer,
+            restart_grace,
+            forget_after: self.forget_after_us.map(Duration::from_micros),
+            ..profile
+        };
         self.hunt.as_ref().map(|hunt| hunt.constants).unwrap_or_default().over(config)
     }
 
@@ -672,6 +704,21 @@ impl Plan {
     /// Which endpoints clients use first.
     pub fn preference(&self) -> Option<Preference> {
         self.prefers_zone.then_some(Preference::Zone).or(self.prefers_region.then_some(Preference::Region))
+    }
+
+    /// The same as labels of an endpoint.
+    pub fn preference_labels(&self) -> BTreeMap<String, String> {
+        self.preference().map(|wanted| (PREFER_LABEL.to_owned(), wanted.word().to_owned())).into_iter().collect()
+    }
+
+    /// The labels that say where a host is.
+    pub fn location(&self, host: usize) -> Location {
+        let Some(HostPlan { location, region, zone, .. }) = self.hosts.get(host) else { return Location::default() };
+        location.clone().unwrap_or_else(|| {
+            let region = self.regions.get(*region).cloned();
+            let zone = region.as_ref().zip(('a'..='z').nth(*zone)).map(|(region, zone)| format!("{region}-{zone}"));
+            Location { region, zone }
+        })
     }
 
     /// Whether a fault hits the user's program instead of the daemon.
@@ -762,6 +809,7 @@ impl Plan {
                 let arrow = if path.both { "–" } else { "→" };
                 format!("{} {arrow} {}", names(regions, &path.from), names(regions, &path.to))
             }
+            What::CrashService { service } => format!("{service} on {}", names(regions, &fault.hosts)),
             _ if self.hits_program(fault) => format!("the program on {}", names(regions, &fault.hosts)),
             _ => names(regions, &fault.hosts),
         }
@@ -815,6 +863,7 @@ impl Plan {
                 return Err("a watcher: time has to pass between two polls".to_owned());
             }
         }
+        known("an instance", Box::new(self.instances.iter().map(|instance| instance.host)))?;
         known("a call", Box::new(self.calls().map(|call| call.host)))?;
         known("recovery", Box::new(self.recovery.core.iter().copied()))
     }

@@ -2,9 +2,11 @@
 //!
 //! Scenarios of the catalogue have unnamed regions, and hosts are assigned to them in turn. In a file with `[[region]]`,
 //! the hosts of a region have consecutive numbers. They are called `NAME-1`, `NAME-2`, …, and its zones `NAME-a`, `NAME-b`, ….
+//! The hosts of `[[node]]` follow these counted hosts.
 
 use super::file::{NetworkFile, RegionFile};
 use super::mistake::{Mistake, unknown};
+use super::nodes::{self, NodeFile, is_region_name};
 use super::plan::{Network, Path};
 use super::write_workload::SCALE_MAX;
 
@@ -26,6 +28,8 @@ pub(super) struct Regions {
     /// The number of zones of each named region.
     zones: Vec<usize>,
     latency_us: Vec<Vec<u64>>,
+    /// The last hosts.
+    listed: Vec<NodeFile>,
 }
 
 /// Nodes in a scenario, at most. 10,000 need some gigabytes of memory.
@@ -36,8 +40,13 @@ fn too_many(nodes: usize) -> String {
 }
 
 impl Regions {
-    /// The regions of a scenario with `nodes` hosts, or with the hosts of `[[region]]`.
-    pub(super) fn new(files: &[RegionFile], nodes: usize, network: &NetworkFile) -> Result<Self, Mistake> {
+    /// The regions of a scenario with `nodes` hosts, or with the hosts of `[[region]]` and `[[node]]`.
+    pub(super) fn new(
+        files: &[RegionFile],
+        listed: &[NodeFile],
+        nodes: usize,
+        network: &NetworkFile,
+    ) -> Result<Self, Mistake> {
         if files.is_empty() {
             let latency_us = network.latency_us.clone().unwrap_or_else(|| vec![vec![WITHIN_US]]);
             let count = latency_us.len().max(1);
@@ -48,10 +57,15 @@ impl Regions {
                 return Err(Mistake::from(too_many(nodes)).within("nodes"));
             }
             let of = (0..nodes).map(|host| host % count).collect();
-            return Ok(Self { names: Vec::new(), of, zones: Vec::new(), latency_us });
+            return Ok(Self { names: Vec::new(), of, zones: Vec::new(), latency_us, listed: Vec::new() });
         }
         if nodes != 0 {
-            return Err(Mistake::from("with [[region]], each region has its own `nodes`").within("nodes"));
+            let message = if listed.is_empty() {
+                "with [[region]], each region has its own `nodes`"
+            } else {
+                "with [[node]], remove `nodes`"
+            };
+            return Err(Mistake::from(message).within("nodes"));
         }
         if network.latency_us.is_some() {
             let message = "with [[region]], delays are set by `rtt_ms` in the regions";
@@ -60,7 +74,7 @@ impl Regions {
         let names: Vec<_> = files.iter().map(|file| file.name.clone()).collect();
         for (n, RegionFile { name, nodes, zones, managers, endpoints, .. }) in files.iter().enumerate() {
             let wrong = |key: &str, message: String| Err(Mistake::from(message).within(key).within(n).within("region"));
-            if name.is_empty() || name == "all" || name.contains(|c: char| !c.is_alphanumeric() && c != '-') {
+            if !is_region_name(name) {
                 return wrong("name", format!("`{name}` is no name for a region: use letters, digits and `-`"));
             }
             if names.iter().take(n).any(|other| other == name) {
@@ -70,29 +84,46 @@ impl Regions {
                 let number = name.strip_prefix(other.as_str()).and_then(|rest| rest.strip_prefix('-'));
                 number.is_some_and(|number| number.parse::<usize>().is_ok())
             };
-            if let Some(other) = names.iter().find(is_host) {
+            if let Some(other) = files.iter().filter(|file| file.nodes > 0).map(|file| &file.name).find(is_host) {
                 return wrong("name", format!("`{name}` is the name of a node in region `{other}`"));
             }
             if managers.is_some_and(|managers| managers > *nodes) {
                 return wrong("managers", format!("region `{name}` has {nodes} nodes only"));
             }
-            if *endpoints > SCALE_MAX {
+            if *endpoints > Some(SCALE_MAX) {
                 return wrong("endpoints", format!("a node has at most {SCALE_MAX} endpoints"));
             }
-            if *nodes == 0 {
+            if *nodes == 0 && listed.iter().all(|node| node.region_among(&names) != Some(n)) {
                 return wrong("nodes", format!("region `{name}` has no nodes"));
             }
-            if !(1..=ZONES_MAX.min(*nodes)).contains(&(*zones as usize)) {
-                return wrong("zones", format!("region `{name}` can have 1 to {} zones", ZONES_MAX.min(*nodes)));
+            let zones_max = (*nodes).clamp(1, ZONES_MAX);
+            if !(1..=zones_max).contains(&(*zones as usize)) {
+                return wrong("zones", format!("region `{name}` can have 1 to {zones_max} zones"));
             }
-            let sum = files.iter().take(n + 1).map(|file| file.nodes).fold(0, usize::saturating_add);
+            let sum = files.iter().take(n + 1).map(|file| file.nodes).fold(listed.len(), usize::saturating_add);
             if sum > NODES_MAX {
                 return wrong("nodes", too_many(sum));
             }
         }
         let of = files.iter().enumerate().flat_map(|(n, file)| std::iter::repeat_n(n, file.nodes)).collect();
         let zones = files.iter().map(|file| file.zones as usize).collect();
-        Ok(Self { latency_us: latencies(files, &names)?, names, of, zones })
+        Self { latency_us: latencies(files, &names)?, names, of, zones, listed: Vec::new() }.with(listed)
+    }
+
+    /// Adds the hosts of `[[node]]`.
+    fn with(mut self, listed: &[NodeFile]) -> Result<Self, Mistake> {
+        if let Some((n, node)) = listed.iter().enumerate().find(|(_, node)| self.find(&node.name).is_some()) {
+            let message = format!("`{}` is the name of a region, or of one of its zones or nodes", node.name);
+            return Err(Mistake::from(message).within("name").within(n).within("node"));
+        }
+        self.listed = nodes::in_order(listed, !self.of.is_empty());
+        self.of.extend(self.listed.iter().map(|node| node.region_among(&self.names).unwrap_or_default()));
+        Ok(self)
+    }
+
+    /// The `[[node]]` of a host; none: its region only counts it.
+    pub(super) fn listed(&self, host: usize) -> Option<&NodeFile> {
+        self.listed.get((host + self.listed.len()).checked_sub(self.hosts())?)
     }
 
     /// The number of hosts.
@@ -142,12 +173,23 @@ impl Regions {
 
     /// The name of a host; none: hosts have no names.
     pub(super) fn host_name(&self, host: usize) -> Option<String> {
+        if let Some(node) = self.listed(host) {
+            return Some(node.name.clone());
+        }
         Some(format!("{}-{}", self.names.get(self.of(host))?, self.place(host) + 1))
     }
 
-    /// The name of a host's zone; none: regions have no names.
+    /// The name of a host's zone; none: it has none.
     fn zone_name(&self, host: usize) -> Option<String> {
+        if let Some(node) = self.listed(host) {
+            return node.zone.clone();
+        }
         Some(format!("{}-{}", self.names.get(self.of(host))?, ('a'..='z').nth(self.zone(host))?))
+    }
+
+    /// The name of a host's zone as `REGION/ZONE`, as several regions may have a zone of one name.
+    pub(super) fn full_zone_name(&self, host: usize) -> Option<String> {
+        Some(format!("{}/{}", self.names.get(self.of(host))?, self.zone_name(host)?))
     }
 
     /// The hosts that a name stands for: those of a region or a zone, or one.
@@ -160,7 +202,12 @@ impl Regions {
                 (0..self.hosts()).filter(|host| name_of(self, *host).as_deref() == Some(name)).collect();
             (!hosts.is_empty()).then_some(hosts)
         };
-        named(Self::host_name).or_else(|| named(Self::zone_name))
+        let is_in_one_region = |hosts: &Vec<usize>| {
+            hosts.iter().all(|host| hosts.first().map(|first| self.of(*first)) == Some(self.of(*host)))
+        };
+        named(Self::host_name)
+            .or_else(|| named(Self::zone_name).filter(is_in_one_region))
+            .or_else(|| named(Self::full_zone_name))
     }
 }
 
@@ -202,13 +249,13 @@ mod tests {
 
     fn region(name: &str, nodes: usize, rtt_ms: &[(&str, u64)]) -> RegionFile {
         let rtt_ms: BTreeMap<_, _> = rtt_ms.iter().map(|(name, ms)| ((*name).to_owned(), *ms)).collect();
-        RegionFile { name: name.to_owned(), nodes, zones: 1, managers: None, endpoints: 1, rtt_ms }
+        RegionFile { name: name.to_owned(), nodes, zones: 1, managers: None, endpoints: None, rtt_ms }
     }
 
     #[test]
     fn hosts_have_the_names_of_their_region() {
         let files = [region("a", 2, &[("b", 20)]), region("b", 3, &[])];
-        let regions = Regions::new(&files, 0, &NetworkFile::default()).unwrap();
+        let regions = Regions::new(&files, &[], 0, &NetworkFile::default()).unwrap();
         assert_eq!((regions.hosts(), regions.host_name(3).unwrap().as_str()), (5, "b-2"));
         assert_eq!(
             (regions.find("b"), regions.find("a-2"), regions.find("c")),
@@ -219,8 +266,9 @@ mod tests {
 
     #[test]
     fn contradictory_and_unknown_regions_are_refused() {
-        let refused =
-            |files: &[RegionFile]| Regions::new(files, 0, &NetworkFile::default()).unwrap_err().message().to_owned();
+        let refused = |files: &[RegionFile]| {
+            Regions::new(files, &[], 0, &NetworkFile::default()).unwrap_err().message().to_owned()
+        };
         assert!(refused(&[region("a", 1, &[("b", 2)]), region("b", 1, &[("a", 3)])]).contains("another `rtt_ms`"));
         assert!(refused(&[region("paris", 1, &[("lodnon", 2)]), region("london", 1, &[])]).contains("`london`"));
         assert!(refused(&[region("a", 1, &[]), region("a", 1, &[])]).contains("two regions"));

@@ -5,14 +5,17 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
+use gossipd::record::Role;
 use rand::RngExt as _;
 
-use super::file::{Extra, File, Prefer, Range, RecoveryFile, ScenarioEvent, Selector, Start, WatcherFile};
+use super::file::{Extra, File, Prefer, Range, RecoveryFile, RegionFile, ScenarioEvent, Selector, Start, WatcherFile};
+use super::instances::Instance;
 use super::kinds::{self, EventClass};
 use super::mistake::{Mistake, unknown};
+use super::nodes::NodeFile;
 use super::plan::{
     Bound, DiskTrouble, Effect, Fault, Flap, HostPlan, IDS_PER_EVENT, Link, Mode, OperatorAction, PPM, Path, Plan,
-    Recovery, SpecSetting, What,
+    REBOOT_OFF_US, Recovery, SpecSetting, What,
 };
 use super::program::{ProgramPlan, Target};
 use super::recovery_time::default_within_ms;
@@ -21,7 +24,7 @@ use super::select::SelectorContext;
 use super::task_hosts::{Steps, TaskHost};
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
-use super::{hunt, random_faults, random_pressure, random_regions, random_services, random_turnover};
+use super::{hunt, named_services, random_faults, random_pressure, random_regions, random_services, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::results::requests::MEASURE_US;
@@ -36,15 +39,18 @@ const RUN_S_MAX: u64 = 604_800;
 const FIRST_EVENT_MS: u64 = 5_000;
 /// The number of samples of requests, beside their changes: about one for each pixel of a chart.
 const SAMPLES: u64 = 900;
+/// From the announcement of a reboot until the boot, unless the event says otherwise.
+const REBOOT_MS: u64 = 60_000;
 
 /// The plan, and what each event of the file has become in it.
 pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<Steps>), Mistake> {
     let rng = RngStreams::new(seed);
-    let regions = Regions::new(&file.region, file.nodes, &file.network)?;
+    let regions = Regions::new(&file.region, &file.node, file.nodes, &file.network)?;
     let context = SelectorContext { rng, regions: &regions, groups: &file.groups };
     let (has_names, is_random) = (!regions.names().is_empty(), file.generate.as_deref() == Some("random-faults"));
     let hosts = all_hosts(file, &context, has_names)?;
-    let Events { mut faults, mut operator_actions, mut write_loads, steps } = events(file, &context)?;
+    let instances = named_services::instances(file, &context)?;
+    let Events { mut faults, mut operator_actions, mut write_loads, steps } = events(file, &context, &instances)?;
     if is_random {
         let founders = if file.founders { file.start.managers } else { 0 };
         faults.extend(random_faults::faults(rng, regions.hosts(), founders));
@@ -54,7 +60,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         }
         operator_actions.extend(random_faults::operator_actions(rng, regions.hosts(), file.start.managers));
     }
-    let recovery = recovery(file, &context, &faults, last_us(&hosts, &operator_actions, &write_loads))?;
+    let recovery = recovery(file, &context, (&faults, &instances), last_us(&hosts, &operator_actions, &write_loads))?;
     let span_us = span_us(file, &recovery, has_names)?;
     let mut plan = Plan {
         scenario: format!("{label} {}", file.name).trim_end().to_owned(),
@@ -66,6 +72,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         profile: file.profile.unwrap_or_default(),
         is_profile_assumed: file.profile.is_none() && file.number.is_empty() && !is_random,
         down_after_ms: file.down_after_ms,
+        restart_grace_s: file.restart_grace_s,
         forget_after_us: None,
         idle_faults: file.generate.is_some() || has_names,
         checks: file.checks.clone(),
@@ -77,12 +84,13 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         prefers_zone: file.prefer == Some(Prefer::Zone),
         sample_us: if has_names { (span_us / SAMPLES).max(MEASURE_US) } else { 0 },
         recovery,
-        bounds: bounds(file)?,
+        bounds: [bounds(file)?, named_services::bounds(file, &instances)?].concat(),
         faults,
         operator_actions,
         write_loads,
         history: if file.watcher.is_empty() { 0 } else { file.history },
         watchers: file.watcher.iter().map(|file| watcher(file, &context)).collect::<Result<_, _>>()?,
+        instances,
         services: None,
         program: None,
         hunt: None,
@@ -106,7 +114,7 @@ struct Events {
 }
 
 /// The first endpoints of the nodes, and the events of the file.
-fn events(file: &File, context: &SelectorContext<'_>) -> Result<Events, Mistake> {
+fn events(file: &File, context: &SelectorContext<'_>, instances: &[Instance]) -> Result<Events, Mistake> {
     let has_names = !context.regions.names().is_empty();
     let mut events = Events::default();
     let Events { faults, operator_actions, write_loads, steps } = &mut events;
@@ -127,7 +135,7 @@ fn events(file: &File, context: &SelectorContext<'_>) -> Result<Events, Mistake>
             Some(EventClass::Operator) => {
                 operator_actions.extend(event_operator_actions(event, context, n as u64).map_err(wrong)?);
             }
-            _ => faults.extend(event_faults(event, context, n as u64).map_err(wrong)?),
+            _ => faults.extend(event_faults(event, context, instances, n as u64).map_err(wrong)?),
         }
         steps.push(Steps { faults: first_fault..faults.len(), actions: first_action..operator_actions.len() });
     }
@@ -194,6 +202,10 @@ pub(super) fn program(
         let message = "this event would replace the endpoints of the program: remove it";
         return Err(Mistake::from(message).within("kind").within(n).within("event"));
     }
+    if let Some(n) = file.event.iter().position(|event| event.kind == "reboot") {
+        let message = "a program is not stopped in order: use `crash` with `for_ms`";
+        return Err(Mistake::from(message).within("kind").within(n).within("event"));
+    }
     // Such a fault would heal with the last event, which may be its own start.
     let is_endless = |fault: &&Fault| {
         fault.until_us.is_none() && matches!(fault.what, What::Net { .. } | What::Pause | What::Freeze | What::Link(_))
@@ -245,7 +257,9 @@ fn bounds(file: &File) -> Result<Vec<Bound>, Mistake> {
     let mut bounds: Vec<_> = bounds.collect();
     // Without a bound, it is still a result that sweeps summarise.
     let measured = "requests_disturbed_us";
-    if file.region.iter().any(|region| region.endpoints > 0) && !file.expect.contains_key(measured) {
+    let has_endpoints =
+        !file.service.is_empty() || file.region.iter().any(|region| unnamed_endpoints(file, region) > 0);
+    if has_endpoints && !file.expect.contains_key(measured) {
         bounds.push(Bound { name: measured.to_owned(), at_least: None, at_most: None });
     }
     Ok(bounds)
@@ -274,7 +288,7 @@ fn span_us(file: &File, recovery: &Recovery, has_names: bool) -> Result<u64, Mis
 fn named_hosts(file: &File, regions: &Regions) -> Vec<HostPlan> {
     let contacts: Vec<_> = (0..regions.names().len()).flat_map(|region| regions.first(region, 1)).collect();
     let managers = file.region.iter().enumerate().flat_map(|(n, region)| {
-        let count = region.managers.unwrap_or_else(|| usize::from(n == 0));
+        let count = region.managers.unwrap_or_else(|| usize::from(n == 0 && region.nodes > 0));
         regions.first(n, count)
     });
     let managers: BTreeSet<_> = managers.collect();
@@ -284,25 +298,31 @@ fn named_hosts(file: &File, regions: &Regions) -> Vec<HostPlan> {
         contacts: contacts.iter().copied().filter(|contact| *contact != n).collect(),
         region: regions.of(n),
         zone: regions.zone(n),
-        manager: n > 0 && managers.contains(&n),
+        manager: regions.listed(n).map_or(n > 0 && managers.contains(&n), |node| node.role == Some(Role::Manager)),
+        location: regions.listed(n).map(NodeFile::location),
         attached: true,
         ..HostPlan::default()
     };
     (0..regions.hosts()).map(host).collect()
 }
 
+/// The number of endpoints without a name on each counted node of a region.
+fn unnamed_endpoints(file: &File, region: &RegionFile) -> u32 {
+    if region.nodes > 0 && file.service.is_empty() { region.endpoints.unwrap_or(1) } else { 0 }
+}
+
 /// The endpoints that the nodes of each region have from the start.
 fn first_endpoints(file: &File, regions: &Regions) -> Vec<WriteLoad> {
-    let of_region = |(id, (n, region)): (u64, (usize, &super::file::RegionFile))| WriteLoad {
+    let of_region = |(id, (n, region)): (u64, (usize, &RegionFile))| WriteLoad {
         id,
         at_us: FORMED_US,
         until_us: None,
         every_us: 0,
-        by: regions.first(n, usize::MAX).collect(),
+        by: regions.first(n, region.nodes).collect(),
         network: NETWORK,
-        what: WriteKind::Scale { count: region.endpoints },
+        what: WriteKind::Scale { count: unnamed_endpoints(file, region) },
     };
-    let with_endpoints = file.region.iter().enumerate().filter(|(_, region)| region.endpoints > 0);
+    let with_endpoints = file.region.iter().enumerate().filter(|(_, region)| unnamed_endpoints(file, region) > 0);
     (FIRST_ENDPOINTS_ID..).zip(with_endpoints).map(of_region).collect()
 }
 
@@ -379,7 +399,12 @@ fn watcher(file: &WatcherFile, context: &SelectorContext<'_>) -> Result<WatcherP
 
 const BEYOND_BOUND_MS: u64 = 3_000;
 
-fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_us: u64) -> Result<Recovery, String> {
+fn recovery(
+    file: &File,
+    context: &SelectorContext<'_>,
+    (faults, instances): (&[Fault], &[Instance]),
+    last_us: u64,
+) -> Result<Recovery, String> {
     let RecoveryFile { at_ms, within_ms: limit_ms, mode, core } = &file.recovery;
     let over_us = faults.iter().map(|fault| fault.until_us.unwrap_or(fault.at_us)).max();
     let at_us = at_ms.map_or_else(|| over_us.unwrap_or_default().max(last_us), |ms| ms * MS);
@@ -395,7 +420,9 @@ fn recovery(file: &File, context: &SelectorContext<'_>, faults: &[Fault], last_u
             (0..context.regions.hosts()).filter(|host| !touched.contains(host)).collect()
         }
     };
-    let limit_ms = limit_ms.unwrap_or_else(|| default_within_ms(file, faults, context.regions.hosts(), at_us));
+    let services_ms = instances.iter().map(|instance| instance.settle_us(faults) / MS).max().unwrap_or_default();
+    let limit_ms =
+        limit_ms.unwrap_or_else(|| services_ms + default_within_ms(file, faults, context.regions.hosts(), at_us));
     // A run has to outlast the bounds of services, or it could not break them.
     let profile = file.profile.unwrap_or_default();
     let bounds_ms = file.services.values().map(|bounds| bounds.missing_ms(profile).max(bounds.surplus_after_heal_ms));
@@ -493,7 +520,12 @@ fn event_writes(event: &ScenarioEvent, context: &SelectorContext<'_>, n: u64) ->
 }
 
 /// The faults of one event: one for all hosts, or one for each host if they follow each other.
-fn event_faults(event: &ScenarioEvent, context: &SelectorContext<'_>, n: u64) -> Result<Vec<Fault>, Mistake> {
+fn event_faults(
+    event: &ScenarioEvent,
+    context: &SelectorContext<'_>,
+    instances: &[Instance],
+    n: u64,
+) -> Result<Vec<Fault>, Mistake> {
     let seed = event_seed(n);
     let selected = select(context, ("hosts", &event.hosts), &seed)?;
     if PPM_KINDS.contains(&event.kind.as_str()) && !(1..=PPM).contains(&event.ppm) {
@@ -519,15 +551,19 @@ fn event_faults(event: &ScenarioEvent, context: &SelectorContext<'_>, n: u64) ->
         (_, What::Net { .. }) if is_empty => {
             return Err("whose packets does it affect? Set `hosts`, or both `from` and `to`".into());
         }
+        (selected, What::CrashService { .. }) => {
+            named_services::crashed_hosts(instances, event.service.as_deref(), selected)?
+        }
         (Some(hosts), _) => hosts,
         (None, What::Net { effect: Effect::Cut, .. }) if context.regions.is_link(&path) => Vec::new(),
         (None, What::Net { .. }) => touched(&path),
         (None, _) => return Err("`hosts` is missing: which hosts does it affect?".into()),
     };
+    let for_ms = if what == What::Reboot { Some(reboot_ms(event)?) } else { event.for_ms };
     let fault = |number: u64, at_us: u64, hosts: Vec<usize>| Fault {
         id: n * IDS_PER_EVENT + number,
         at_us,
-        until_us: event.for_ms.map(|ms| at_us + ms * MS),
+        until_us: for_ms.map(|ms| at_us + ms * MS),
         hosts,
         flap: event.on_ms.zip(event.off_ms).map(|(on_ms, off_ms)| Flap { on_us: on_ms * MS, off_us: off_ms * MS }),
         what: what.clone(),
@@ -539,6 +575,15 @@ fn event_faults(event: &ScenarioEvent, context: &SelectorContext<'_>, n: u64) ->
             .map(|(number, host)| fault(number, (event.at_ms + number * each_ms) * MS, vec![host]))
             .collect(),
     })
+}
+
+fn reboot_ms(event: &ScenarioEvent) -> Result<u64, Mistake> {
+    let shutdown_ms = REBOOT_OFF_US / MS;
+    match event.for_ms.unwrap_or(REBOOT_MS) {
+        for_ms if for_ms > shutdown_ms => Ok(for_ms),
+        _ => Err(Mistake::from(format!("a reboot lasts longer than its shutdown, which takes {shutdown_ms} ms"))
+            .within("for_ms")),
+    }
 }
 
 /// All packets between `hosts` and the others. If there are no others, it is all packets.
@@ -602,6 +647,8 @@ fn what(event: &ScenarioEvent, path: &Path) -> Result<What, Mistake> {
     Ok(match event.kind.as_str() {
         "kill" => What::Kill { disk, new_address, announce_s: event.announce_s },
         "crash" => What::Crash { disk, new_address },
+        "reboot" => What::Reboot,
+        "crash-service" => What::CrashService { service: event.service.clone().unwrap_or_default() },
         "pause" => What::Pause,
         "freeze" => What::Freeze,
         "link" => What::Link(link(event)?),

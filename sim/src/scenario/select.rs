@@ -1,6 +1,6 @@
 //! Evaluates selectors of hosts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::seq::SliceRandom;
 
@@ -72,8 +72,11 @@ impl SelectorContext<'_> {
 
     fn unknown_name(&self, name: &str) -> String {
         let hosts: Vec<_> = (0..self.regions.hosts()).filter_map(|host| self.regions.host_name(host)).collect();
-        let names =
-            ["all"].into_iter().chain(self.regions.names().iter().chain(self.groups.keys()).map(String::as_str));
+        let listed = (0..self.regions.hosts()).filter(|host| self.regions.listed(*host).is_some());
+        let zones: BTreeSet<_> = listed.filter_map(|host| self.regions.full_zone_name(host)).collect();
+        let names = ["all"]
+            .into_iter()
+            .chain(self.regions.names().iter().chain(&zones).chain(self.groups.keys()).map(String::as_str));
         unknown_among("region, group or host", name, names, &hosts)
     }
 

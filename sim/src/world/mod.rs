@@ -22,6 +22,7 @@
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
 //! | `lying_member` | false claims of a member about others |
 //! | `requests` | what share of requests would reach a healthy endpoint |
+//! | `named_services` | the services of a user's file, their health checks and their clients |
 //! | `messages` | a record of messages, for drawing them |
 //! | `names` | the names of hosts in the log and in violations |
 //! | `oracle` | the true state, what each node reported, and the comparison of both |
@@ -52,6 +53,7 @@ mod hosts;
 mod links;
 pub mod lying_member;
 pub mod messages;
+pub(crate) mod named_services;
 mod names;
 pub mod network;
 mod node_driver;

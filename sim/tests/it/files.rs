@@ -34,7 +34,7 @@ impl File {
     }
 
     /// Runs `gossip-sim COMMAND mine.toml ARGUMENTS` in the directory of the file.
-    fn sim(&self, command: &str, arguments: &[&str]) -> (i32, String, String) {
+    pub(crate) fn sim(&self, command: &str, arguments: &[&str]) -> (i32, String, String) {
         sim(self.dir(), &[&[command, "mine.toml"], arguments].concat())
     }
 

@@ -21,6 +21,7 @@ mod late;
 mod links;
 mod lying_member;
 mod machines;
+mod named_services;
 mod near_links;
 mod overlaps;
 mod real;

@@ -8,9 +8,10 @@ use std::thread;
 use std::time::Instant;
 
 use gossip_sim::Plan;
+use gossip_sim::scenario::nodes::Location;
 use gossipd::api::{Endpoint, Member};
 use gossipd::record::NodeId;
-use gossipd::record::near::{PREFER_LABEL, REGION_LABEL, ZONE_LABEL};
+use gossipd::record::near::{REGION_LABEL, ZONE_LABEL};
 use gossipd_core::traffic::own_first;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -66,10 +67,10 @@ impl Known {
     }
 }
 
-/// Whether a plan has clients. Beside a program, only a bound on requests needs them.
+/// Whether a plan has clients. Beside a program, only a bound on requests needs them. Named services have clients of their own.
 pub(super) fn are_needed(plan: &Plan) -> bool {
     let has_bound = plan.bounds.iter().any(|bound| bound.name.starts_with("requests_") && bound.has_limit());
-    plan.sample_us > 0 && (plan.program.is_none() || has_bound)
+    plan.sample_us > 0 && plan.instances.is_empty() && (plan.program.is_none() || has_bound)
 }
 
 /// Records the answers of the daemon on a host until it ends.
@@ -106,17 +107,16 @@ pub(super) fn ask(socket: &Path, client: usize, answers: Answers) -> std::io::Re
 
 /// The section of a daemon's configuration that says where its host is.
 pub(super) fn location(plan: &Plan, host: usize) -> String {
-    let named =
-        plan.hosts.get(host).and_then(|host| Some((plan.regions.get(host.region)?, ('a'..='z').nth(host.zone)?)));
-    named.map_or_else(String::new, |(region, zone)| {
-        format!("[labels]\n{REGION_LABEL} = \"{region}\"\n{ZONE_LABEL} = \"{region}-{zone}\"\n")
-    })
+    let Location { region, zone } = plan.location(host);
+    let labels = [(REGION_LABEL, region), (ZONE_LABEL, zone)];
+    let lines: String =
+        labels.into_iter().filter_map(|(label, name)| Some(format!("{label} = \"{}\"\n", name?))).collect();
+    if lines.is_empty() { lines } else { format!("[labels]\n{lines}") }
 }
 
 /// The endpoint of a task, as a `scale` writes it.
 pub(super) fn endpoint(plan: &Plan, slot: u32) -> Value {
-    let labels = plan.preference().map_or_else(|| json!({}), |preference| json!({ PREFER_LABEL: preference.word() }));
-    json!({ "task": format!("{TASK}{slot}"), "labels": labels })
+    json!({ "task": format!("{TASK}{slot}"), "labels": plan.preference_labels() })
 }
 
 /// The slot of an [`endpoint`].

@@ -20,13 +20,13 @@ use testkit::http::http;
 use testkit::launch::{Launch, wait_for_api};
 
 use super::clients::{self, Answers};
-use super::program::host::{CONFIG, ProgramHost, Setup};
-use super::program::supervisor::{Order, SOCKET};
+use super::program::host::{CONFIG, NEW_BOOT_ID, ProgramHost, Setup};
+use super::program::supervisor::{MOUNT_BOOT_ID, Order, SOCKET};
 
 const PORT: u16 = 7946;
 /// Longest wait for an expected state.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A daemon reports itself as slow for two seconds after a late timer.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -121,7 +121,16 @@ impl Daemon {
     /// Ends all processes of the host. The daemon ends first, so it does not see the program end.
     pub(super) fn power_off(&mut self) -> anyhow::Result<()> {
         self.set_state(Order::Kill)?;
-        self.user_program.as_mut().map_or(Ok(()), |program| program.power_off(&self.namespace))
+        match &mut self.user_program {
+            Some(program) => program.power_off(&self.namespace),
+            None => self.namespace.sh(NEW_BOOT_ID).map(drop).map_err(|error| anyhow!(error)),
+        }
+    }
+
+    /// Sends a signal to the daemon, such as `TERM`. Returns the number of daemons that got it.
+    pub(super) fn signal(&self, signal: &str) -> anyhow::Result<u64> {
+        let Some(process) = &self.process else { return Ok(0) };
+        self.namespace.sh(&format!("kill -{signal} {}", process.id())).map(|_| 1).map_err(|error| anyhow!(error))
     }
 
     /// `kill -9`.
@@ -221,6 +230,20 @@ impl Drop for Daemon {
     }
 }
 
+/// The script that completes the configuration of a host. Without a program, it also gives the host a boot id of its own.
+fn configuration(plan: &Plan, host: usize) -> String {
+    let general = plan.restart_grace_s.map(|s| format!("restart_grace = \"{s}s\"\n")).unwrap_or_default();
+    let protocol = plan.down_after_ms.map(|ms| format!("[protocol]\ndown_after_ms = {ms}\n")).unwrap_or_default();
+    let location = clients::location(plan, host);
+    format!(
+        "umask 022
+        [ -e /run/boot_id ] || {{ {NEW_BOOT_ID}; {MOUNT_BOOT_ID}; }}
+        sections=$(cat {CONFIG} 2>/dev/null || true)
+        printf '%s%s\\n' '{general}' \"$sections\" >{CONFIG}
+        cat >>{CONFIG} <<'end'\n{location}{protocol}end"
+    )
+}
+
 /// Runs `work` for all items in parallel.
 pub(super) fn in_parallel<I: Send, R: Send>(
     items: impl IntoIterator<Item = I>,
@@ -264,11 +287,7 @@ impl Fleet {
             let link = namespace.sh("ip -brief link show eth1").map_err(|error| anyhow!("{name}: {error}"))?;
             let mac = link.split_whitespace().nth(2).context("eth1 has no hardware address")?.to_owned();
             let user_program = setup.map(|setup| ProgramHost::new(setup, &namespace, host, &name)).transpose()?;
-            let protocol =
-                plan.down_after_ms.map(|ms| format!("[protocol]\ndown_after_ms = {ms}\n")).unwrap_or_default();
-            let location = clients::location(plan, host);
-            let configure = format!("umask 022; cat >>{CONFIG} <<'end'\n{location}{protocol}end");
-            namespace.sh(&configure).map_err(|error| anyhow!("{name}: {error}"))?;
+            namespace.sh(&configuration(plan, host)).map_err(|error| anyhow!("{name}: {error}"))?;
             let (program, records, slow) = (program.to_owned(), Arc::clone(&records), Arc::clone(&slow));
             let (process, pause, id) = (None, None, None);
             let mut daemon = Daemon {

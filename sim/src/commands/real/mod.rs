@@ -2,16 +2,18 @@
 //!
 //! Each host of the plan is a set of namespaces on this machine (`hosts`) with a daemon (`daemons`). Faults of the network
 //! are packets that nftables drops. `links` limits links. Other delays are not reproduced. `clients` ask the daemons for endpoints.
-//! `replay` makes the outcome from their answers and the recorded event streams. `program` adds a program of the user to each host.
+//! `replay` makes the outcome from their answers and the recorded event streams. `instances` runs
+//! named services, and `service_clients` asks for them. `program` adds a program of the user to each host.
 
 mod clients;
 mod daemons;
+pub(crate) mod instances;
 pub(crate) mod links;
 pub(crate) mod program;
 mod replay;
+mod service_clients;
 
-use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::thread;
@@ -20,19 +22,26 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use gossip_sim::Plan;
 use gossip_sim::results::outcome::{FaultLane, Outcome};
-use gossip_sim::scenario::plan::{Disk, Effect, Fault, HostPlan, Mode, OperatorAction, Path, SpecSetting, What};
+use gossip_sim::scenario::periods::Period;
+use gossip_sim::scenario::plan::{
+    Disk, Effect, Fault, HostPlan, Mode, OperatorAction, Path, REBOOT_OFF_US, REBOOT_STOP_US, SpecSetting, What,
+};
 use gossip_sim::scenario::write_workload::{FORMED_US, WriteKind, WriteLoad};
 use gossipd::record::Role;
 use serde_json::{Value, json};
 use testkit::hosts::Namespace;
 
 use self::daemons::{Daemon, Fleet, in_parallel, micros};
+use self::instances::{INSTANCES_MAX, Listeners};
 use self::links::Links;
 use self::program::supervisor::Order;
-use self::replay::{Period, Recording};
+use self::replay::Recording;
+use super::note;
 
 /// Their addresses are in one /24 network.
 const HOSTS_MAX: usize = 250;
+/// The processes of named services start and end within this time of their plan.
+const SERVICES_TURN_US: u64 = 100_000;
 const PROGRAMS: [&str; 6] = ["ip", "nft", "nsenter", "unshare", "hostname", "mount"];
 
 /// A step of the plan. Numbers are indices into its lists.
@@ -40,8 +49,13 @@ const PROGRAMS: [&str; 6] = ["ip", "nft", "nsenter", "unshare", "hostname", "mou
 enum Step {
     FaultOn(usize),
     FaultOff(usize),
+    /// The machines of a reboot stop their daemons, and later go off.
+    StopDaemons(usize),
+    PowerOff(usize),
     Operator(usize),
     Write(usize),
+    /// The instances of named services start or end.
+    Services,
 }
 
 /// Checks whether [`run`] is possible, before a long simulation.
@@ -56,11 +70,19 @@ pub(crate) fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     let program = gossipd()?;
     note(&format!("starting {} daemons", plan.hosts.len()));
     let fleet = Fleet::start(plan, &program, None)?;
-    let steps = steps(plan);
+    let listeners = Listeners::start(plan, &fleet)?;
+    let mut steps = steps(plan);
     // Nothing happens before the first step.
     let from_us = steps.first().map_or(0, |(at_us, _)| at_us.saturating_sub(1_000_000)).max(FORMED_US);
     note(&format!("the cluster has formed; the run takes {} s", plan.span_us.saturating_sub(from_us) / 1_000_000));
-    let mut run = Run::new(plan, fleet, from_us);
+    if !plan.instances.is_empty() {
+        steps.extend(
+            (from_us / SERVICES_TURN_US..plan.span_us / SERVICES_TURN_US)
+                .map(|n| (n * SERVICES_TURN_US, Step::Services)),
+        );
+        steps.sort_by_key(|(at_us, _)| *at_us);
+    }
+    let mut run = Run { listeners, ..Run::new(plan, fleet, from_us) };
     for (at_us, step) in steps {
         run.sleep_until(at_us);
         run.step(step)?;
@@ -69,30 +91,30 @@ pub(crate) fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     Ok(run.outcome())
 }
 
-/// Tells the progress.
-fn note(text: &str) {
-    // A broken standard error must not end the run.
-    let _ = writeln!(std::io::stderr(), "{text}");
-}
-
 /// Refuses plans that only the simulator can carry out, and machines that lack something.
 fn check(plan: &Plan) -> anyhow::Result<()> {
     let host = |host: &HostPlan| host.clone_of.is_none() && host.address_of.is_none();
     if plan.hosts.len() > HOSTS_MAX || !plan.hosts.iter().all(host) {
         bail!("--real runs up to {HOSTS_MAX} nodes, each with its own id and address");
     }
+    if plan.instances.len() > INSTANCES_MAX {
+        bail!("--real runs up to {INSTANCES_MAX} endpoints of services");
+    }
     if plan.hunt.is_some() || plan.operator_actions.iter().any(|action| action.setting.is_of_cluster()) {
         bail!("--real cannot carry out a hunt, or set registers and tokens; run this plan without --real");
     }
     // A name goes into scripts and into the names of files.
     let is_plain = |name: &str| name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter));
-    if let Some(host) = plan.hosts.iter().find(|host| !is_plain(&host.name)) {
-        bail!("--real cannot call a host {:?}: use letters, digits and hyphens", host.name);
+    let places = (0..plan.hosts.len()).map(|host| plan.location(host)).flat_map(|place| [place.region, place.zone]);
+    if let Some(name) =
+        plan.hosts.iter().map(|host| host.name.clone()).chain(places.flatten()).find(|name| !is_plain(name))
+    {
+        bail!("--real cannot call a host or its place {name:?}: use letters, digits and hyphens");
     }
     let is_possible = |fault: &&Fault| match fault.what {
         What::Kill { disk, new_address, announce_s } => disk == Disk::Intact && !new_address && announce_s.is_none(),
         What::Crash { disk, new_address } => disk == Disk::Intact && !new_address,
-        What::Leave | What::Pause | What::Freeze | What::Link(_) => true,
+        What::Reboot | What::CrashService { .. } | What::Leave | What::Pause | What::Freeze | What::Link(_) => true,
         What::Net { effect, .. } => matches!(effect, Effect::Cut | Effect::Loss { .. }),
         _ => false,
     };
@@ -101,7 +123,7 @@ fn check(plan: &Plan) -> anyhow::Result<()> {
     if let Some(kind) = impossible.or_else(|| plan.write_loads.iter().find(write).map(|load| load.what.word())) {
         bail!(
             "--real cannot carry out `{kind}` as this plan has it; it can: crash, kill, leave and pause (without `disk`, \
-             `new_address` and `announce_s`), freeze, link, cut, loss, set-spec, scale"
+             `new_address` and `announce_s`), reboot, crash-service, freeze, link, cut, loss, set-spec, scale"
         );
     }
     let shapes = plan.faults.iter().any(|fault| matches!(fault.what, What::Link(_)));
@@ -131,7 +153,8 @@ fn gossipd() -> anyhow::Result<PathBuf> {
 fn steps(plan: &Plan) -> Vec<(u64, Step)> {
     let mut steps = Vec::new();
     for (n, fault) in plan.faults.iter().enumerate() {
-        let is_over = !fault.what.ends_process() && plan.recovery.mode == Mode::Heal;
+        let stays = fault.what.ends_process() || matches!(fault.what, What::CrashService { .. });
+        let is_over = !stays && plan.recovery.mode == Mode::Heal;
         let until_us = fault.until_us.or_else(|| is_over.then_some(plan.recovery.at_us));
         let mut at_us = fault.at_us;
         let end_us = until_us.unwrap_or(plan.span_us);
@@ -145,6 +168,9 @@ fn steps(plan: &Plan) -> Vec<(u64, Step)> {
             steps.push((at_us, Step::FaultOn(n)));
             steps.extend(until_us.map(|until_us| (until_us, Step::FaultOff(n))));
         }
+        if fault.what == What::Reboot {
+            steps.extend([(at_us + REBOOT_STOP_US, Step::StopDaemons(n)), (at_us + REBOOT_OFF_US, Step::PowerOff(n))]);
+        }
     }
     steps.extend(plan.operator_actions.iter().enumerate().map(|(n, action)| (action.at_us, Step::Operator(n))));
     steps.extend(plan.write_loads.iter().enumerate().map(|(n, load)| (load.at_us, Step::Write(n))));
@@ -154,10 +180,14 @@ fn steps(plan: &Plan) -> Vec<(u64, Step)> {
 
 struct Run<'a> {
     plan: &'a Plan,
+    listeners: Listeners,
     fleet: Fleet,
     links: Links,
-    /// Time 0 of the plan.
+    /// Time 0 of the plan, and the time of the plan at which the run has begun.
     began: Instant,
+    from_us: u64,
+    /// The reboots whose machines are off.
+    off: BTreeSet<usize>,
     lanes: Vec<FaultLane>,
     /// A lane for each time that a fault was on.
     periods: Vec<FaultLane>,
@@ -174,8 +204,11 @@ impl<'a> Run<'a> {
         Self {
             plan,
             fleet,
+            listeners: Listeners::default(),
             links: Links::default(),
             began,
+            from_us: now_us,
+            off: BTreeSet::new(),
             lanes: plan.lanes(),
             periods: Vec::new(),
             period_faults: Vec::new(),
@@ -189,19 +222,29 @@ impl<'a> Run<'a> {
         let of_program = lanes.iter_mut().zip(&self.plan.faults).filter(|(_, fault)| self.plan.hits_program(fault));
         of_program.for_each(|(lane, _)| lane.hosts.clear());
         let ids: Vec<_> = self.fleet.daemons.iter().map(|daemon| daemon.id).collect();
-        let period = |(n, lane): (&usize, &FaultLane)| {
-            let fault = self.plan.faults.get(*n).filter(|fault| !self.plan.hits_program(fault))?;
-            Some(Period { fault, time: lane.from_us..lane.to_us.unwrap_or(u64::MAX) })
-        };
         let recording = Recording {
             began: self.began,
+            from_us: self.from_us,
             ids: &ids,
             lanes: &lanes,
-            periods: &Vec::from_iter(self.period_faults.iter().zip(&self.periods).filter_map(period)),
+            periods: &self.periods_of_daemons(),
             records: &self.fleet.records(),
             answers: &self.fleet.answers.lock().unwrap_or_else(PoisonError::into_inner),
         };
         replay::outcome(self.plan, &recording)
+    }
+
+    fn periods_of_daemons(&self) -> Vec<Period<'a>> {
+        let plan = self.plan;
+        let period = |(n, lane): (&usize, &FaultLane)| {
+            let fault = plan.faults.get(*n).filter(|fault| !plan.hits_program(fault))?;
+            Some(Period { fault, time: lane.from_us..lane.to_us.unwrap_or(u64::MAX) })
+        };
+        self.period_faults.iter().zip(&self.periods).filter_map(period).collect()
+    }
+
+    fn hosts_of(&self, fault: usize) -> &'a [usize] {
+        self.plan.faults.get(fault).map_or(&[], |fault| &fault.hosts)
     }
 
     fn sleep_until(&self, at_us: u64) {
@@ -240,6 +283,15 @@ impl<'a> Run<'a> {
                 }
                 self.note(n, |lane| (lane.to_us, lane.hits) = (Some(now_us), lane.hits + hits));
             }
+            Step::StopDaemons(n) => _ = self.on(self.hosts_of(n), |daemon| daemon.signal("TERM"))?,
+            Step::PowerOff(n) => {
+                self.off.insert(n);
+                self.on(self.hosts_of(n), |daemon| silence(daemon, n).and_then(|()| daemon.power_off()).map(|()| 1))?;
+            }
+            Step::Services => {
+                let (periods, now_us) = (self.periods_of_daemons(), self.now_us());
+                self.listeners.follow(self.plan, &self.fleet, &periods, now_us)?;
+            }
             Step::Operator(n) => {
                 let now_us = self.now_us();
                 let Some(action) = self.plan.operator_actions.get(n) else { return Ok(()) };
@@ -275,20 +327,28 @@ impl<'a> Run<'a> {
     /// Brings the processes of these hosts into the state that all their present faults give them. Returns the number of hosts.
     fn settle(&mut self, hosts: &[usize]) -> anyhow::Result<u64> {
         let plan = self.plan;
-        let faults: Vec<_> = self.active.keys().filter_map(|n| plan.faults.get(*n)).collect();
+        let faults: Vec<_> =
+            self.active.keys().filter_map(|n| Some((plan.faults.get(*n)?, self.off.contains(n)))).collect();
         self.on(hosts, |daemon| {
             let (mut of_daemon, mut of_program) = (Order::Run, Order::Run);
             let mut is_frozen = false;
-            for fault in &faults {
+            let mut shuts_down = false;
+            for (fault, is_off) in &faults {
                 let state = if plan.hits_program(fault) { &mut of_program } else { &mut of_daemon };
                 match fault.what {
                     _ if !fault.hosts.contains(&daemon.host) => {}
                     What::Crash { .. } => return daemon.power_off().map(|()| 1),
+                    What::Reboot if *is_off => return daemon.power_off().map(|()| 1),
+                    What::Reboot => shuts_down = true,
                     What::Kill { .. } => *state = Order::Kill,
                     What::Pause if *state == Order::Run => *state = Order::Pause,
                     What::Freeze => is_frozen = true,
                     _ => {}
                 }
+            }
+            // No daemon starts on a machine that shuts down.
+            if shuts_down && !daemon.answers() {
+                return Ok(1);
             }
             let unless_frozen = |state| if is_frozen && state == Order::Run { Order::Pause } else { state };
             daemon.set_state(unless_frozen(of_daemon))?;
@@ -311,17 +371,17 @@ impl<'a> Run<'a> {
             What::Kill { .. } | What::Pause => self.settle(&fault.hosts),
             // Packets are dropped first: a host without power sends neither TCP resets nor ICMP errors.
             What::Crash { .. } => self.on(&fault.hosts, |daemon| {
-                filter(daemon, n, "iifname eth1 counter drop", "oifname eth1 counter drop")?;
+                silence(daemon, n)?;
                 daemon.power_off()?;
                 if plan.program.as_ref().is_some_and(|program| program.cleared.contains(&fault.id)) {
                     program::host::clear(&daemon.namespace, &daemon.ip())?;
                 }
                 Ok(1)
             }),
+            What::Reboot => self.on(&fault.hosts, |daemon| daemon.signal("PWR")),
+            What::CrashService { .. } => Ok(fault.hosts.len() as u64),
             What::Freeze => {
-                let silence =
-                    |daemon: &mut Daemon| filter(daemon, n, "iifname eth1 counter drop", "oifname eth1 counter drop");
-                self.on(&fault.hosts, |daemon| silence(daemon).map(|()| 1))?;
+                self.on(&fault.hosts, |daemon| silence(daemon, n).map(|()| 1))?;
                 self.settle(&fault.hosts)
             }
             What::Link(link) => {
@@ -366,7 +426,7 @@ impl<'a> Run<'a> {
                 Ok(0)
             }
             What::Link(_) => self.links.unshape(&self.fleet, n).map(|()| 0),
-            What::Crash { .. } | What::Freeze => {
+            What::Crash { .. } | What::Reboot | What::Freeze => {
                 self.on(&fault.hosts, |daemon| remove_filter(daemon, n))?;
                 self.settle(&fault.hosts).map(|_| 0)
             }
@@ -423,6 +483,11 @@ fn count(answer: anyhow::Result<Value>) -> u64 {
             0
         }
     }
+}
+
+/// Drops all packets of a host.
+fn silence(daemon: &Daemon, fault: usize) -> anyhow::Result<()> {
+    filter(daemon, fault, "iifname eth1 counter drop", "oifname eth1 counter drop")
 }
 
 /// Adds nftables rules for incoming and outgoing packets. Each fault has its own table.

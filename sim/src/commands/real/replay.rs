@@ -13,6 +13,8 @@ use gossip_sim::results::outcome::{
     CheckResult, Detection, FaultLane, Outcome, Protocol, Requests, StatusChange, Verdict,
 };
 use gossip_sim::results::requests::{MEASURE_US, REQUESTS_FROM_US, Summary, successful_ppm};
+use gossip_sim::results::services;
+use gossip_sim::scenario::periods::Period;
 use gossip_sim::scenario::plan::{Effect, Fault, What};
 use gossip_sim::scenario::write_workload::WriteKind;
 use gossip_sim::world::host::RECOVERY_US;
@@ -23,17 +25,14 @@ use gossipd::record::{NodeId, Status};
 
 use super::clients::{self, Answer};
 use super::daemons::{Record, host_name, micros};
-
-/// A time in which a fault of the daemons was on.
-pub(super) struct Period<'a> {
-    pub(super) fault: &'a Fault,
-    pub(super) time: Range<u64>,
-}
+use super::service_clients::{self, Streams};
 
 /// What has happened in a run.
 pub(super) struct Recording<'a> {
     /// Time 0 of the plan.
     pub(super) began: Instant,
+    /// The time of the plan at which the run has begun.
+    pub(super) from_us: u64,
     /// The node of each host.
     pub(super) ids: &'a [Option<NodeId>],
     /// In the order of the plan: faults, operator actions, writes.
@@ -93,7 +92,15 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
     let agrees = replay.agrees(plan.span_us);
     let checks = vec![replay.false_downs(), agreement(agrees)];
     let detections = replay.detections(Status::Down, |what| matches!(what, What::Kill { .. } | What::Crash { .. }));
-    let figures = replay.figures(&detections);
+    let mut services = Vec::new();
+    if !plan.instances.is_empty() {
+        let Recording { began, from_us, records, periods, .. } = *recording;
+        let streams = Streams { began, from_us, hosts: &replay.hosts, records, periods };
+        (services, replay.requests) =
+            service_clients::measure(plan, &streams, |one, other, at_us| replay.is_open(one, other, at_us));
+    }
+    let mut figures = replay.figures(&detections);
+    figures.extend(services::figures(&plan.named_regions(), &services));
     let mut expectations = expectations(&plan.bounds, &figures);
     expectations.retain(|expectation| expectation.actual.is_some());
     let not_judged = not_judged(plan, &figures);
@@ -130,6 +137,7 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
         matrices: Vec::new(),
         regions: plan.named_regions(),
         requests,
+        services,
     }
 }
 
@@ -415,7 +423,7 @@ mod tests {
     use super::*;
 
     fn recording(ids: &[Option<NodeId>]) -> Recording<'_> {
-        Recording { began: Instant::now(), ids, lanes: &[], periods: &[], records: &[], answers: &[] }
+        Recording { began: Instant::now(), from_us: 0, ids, lanes: &[], periods: &[], records: &[], answers: &[] }
     }
 
     #[test]

@@ -124,7 +124,7 @@ const fn harm_of(what: &What) -> Harm {
             Harm::Nothing
         }
         What::Disk { .. } => Harm::Disk,
-        What::Kill { .. } | What::Crash { .. } | What::Leave => Harm::Process,
+        What::Kill { .. } | What::Crash { .. } | What::Reboot | What::Leave => Harm::Process,
         _ => Harm::Silence,
     }
 }

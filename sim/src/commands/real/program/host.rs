@@ -17,7 +17,7 @@ use crate::commands::real::note;
 
 /// The configuration of the daemon.
 pub(crate) const CONFIG: &str = "/run/gossipd.toml";
-const NEW_BOOT_ID: &str = "cat /proc/sys/kernel/random/uuid >/run/boot_id";
+pub(crate) const NEW_BOOT_ID: &str = "cat /proc/sys/kernel/random/uuid >/run/boot_id";
 /// The resolver's file can be a link into /run, which is empty on a host.
 const RESOLVER: &str = r#"echo 'nameserver 127.0.0.1' >/run/resolver
     file=$(readlink -m /etc/resolv.conf)

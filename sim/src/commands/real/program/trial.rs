@@ -248,7 +248,7 @@ impl Judge<'_> {
         let lane = match step {
             Step::FaultOn(n) => n,
             Step::Operator(n) => self.run.plan.faults.len() + n,
-            Step::FaultOff(_) | Step::Write(_) => return,
+            _ => return,
         };
         for (task_host, chosen) in self.program.task_hosts.iter().zip(self.chosen) {
             // A fault that flaps keeps its host.

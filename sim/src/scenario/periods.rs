@@ -1,0 +1,68 @@
+//! The times in which faults were on, and what they do to the instances of named services.
+//!
+//! Simulated runs and runs on real daemons both take the state of an instance from here.
+
+use std::ops::Range;
+
+use super::instances::{Check, Instance};
+use super::plan::{Fault, REBOOT_STOP_US, What};
+
+/// A time in which a fault was on. It ends with `u64::MAX` while the fault lasts.
+#[derive(Debug, Clone)]
+pub struct Period<'a> {
+    /// The fault.
+    pub fault: &'a Fault,
+    /// The time, in microseconds.
+    pub time: Range<u64>,
+}
+
+impl Period<'_> {
+    /// Whether it is a reboot of `host` that has begun at this time, and has not ended. Such a machine has no clients.
+    pub fn reboots(&self, host: usize, at_us: u64) -> bool {
+        self.fault.what == What::Reboot && self.fault.hosts.contains(&host) && self.time.contains(&at_us)
+    }
+}
+
+impl Instance {
+    /// Whether this fault ends its process.
+    fn is_ended_by(&self, fault: &Fault) -> bool {
+        fault.hosts.contains(&self.host)
+            && match &fault.what {
+                What::Crash { .. } | What::Reboot => true,
+                What::CrashService { service } => *service == self.service,
+                _ => false,
+            }
+    }
+
+    /// Whether its process exists and is ready at this time.
+    pub fn runs(&self, periods: &[Period<'_>], at_us: u64) -> bool {
+        !periods.iter().filter(|period| self.is_ended_by(period.fault)).any(|Period { fault, time }| {
+            let started_us = time.end.saturating_add(self.start_us);
+            let absence = match fault.what {
+                What::Crash { .. } => time.start..started_us,
+                What::Reboot => time.start + REBOOT_STOP_US..started_us,
+                _ => time.clone(),
+            };
+            absence.contains(&at_us)
+        })
+    }
+
+    /// Whether it answers the requests that reach it at this time.
+    pub fn answers(&self, periods: &[Period<'_>], at_us: u64) -> bool {
+        let freezes = |Period { fault, time }: &Period<'_>| {
+            fault.what == What::Freeze && fault.hosts.contains(&self.host) && time.contains(&at_us)
+        };
+        self.runs(periods, at_us) && !periods.iter().any(freezes)
+    }
+
+    /// The longest time after the last of these faults until its daemon knows whether it runs.
+    pub fn settle_us(&self, faults: &[Fault]) -> u64 {
+        let checks_us =
+            |count: fn(Check) -> u32| self.check.map_or(0, |check| check.interval_us * u64::from(count(check)));
+        let needed_us = |fault: &Fault| match fault.what {
+            What::CrashService { .. } => checks_us(|check| check.fall.max(check.rise)),
+            _ => self.start_us + checks_us(|check| check.rise),
+        };
+        faults.iter().filter(|fault| self.is_ended_by(fault)).map(needed_us).max().unwrap_or_default()
+    }
+}
