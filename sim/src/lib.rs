@@ -8,6 +8,7 @@
 //! * [`world`]: hosts, network, virtual time, and the oracle that knows the true state;
 //! * [`checks`]: rules that must hold at every step;
 //! * [`results`]: outcomes, figures, comparisons; [`report`]: their presentation;
+//! * [`what_if`]: a run for each single failure of a cluster;
 //! * [`fuzzing`]: bodies of fuzz targets;
 //! * [`run_hash`]: the hash of a run; [`shrink`]: reduces a plan that fails.
 //!
@@ -27,6 +28,7 @@ pub mod run_hash;
 pub mod scenario;
 pub mod shrink;
 pub mod stepped;
+pub mod what_if;
 pub mod world;
 
 pub use crate::checks::Checks;

@@ -7,6 +7,7 @@ pub(crate) mod plan_text;
 pub(crate) mod real;
 pub(crate) mod report;
 pub(crate) mod sweep;
+pub(crate) mod what_if;
 
 use std::io::Write as _;
 

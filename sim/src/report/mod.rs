@@ -3,7 +3,7 @@
 //! * [`text`]: one run in full; [`table`]: the summary of a sweep;
 //! * [`html`]: several runs, with their counterparts. The page needs no scripts and no other files.
 //!
-//! Their only input are [`Outcome`]s. `events` words the events of a plan for the log.
+//! Their only input are [`Outcome`]s. [`single_failures`] is the table of `what-if`. `events` words the events of a plan for the log.
 
 mod charts;
 pub(crate) mod events;
@@ -18,6 +18,7 @@ mod rare_states;
 #[cfg(test)]
 pub(crate) mod sample;
 mod services;
+mod single_failures;
 mod spreads;
 mod style;
 mod summary;
@@ -31,6 +32,7 @@ pub use self::outage::{DownReport, down_reports};
 pub use self::page::html;
 pub use self::rare_states::rare_states;
 pub use self::services::{service_rows, worst_first};
+pub use self::single_failures::single_failures;
 pub use self::text::{brief_text, down_rows, idle_checks, request_rows, table, text};
 pub use self::units::{counted, round_span};
 use crate::results::outcome::Outcome;

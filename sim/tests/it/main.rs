@@ -36,6 +36,7 @@ mod stepped;
 mod storms;
 mod tables;
 mod undecided;
+mod what_if;
 
 use gossip_sim::{HostId, Setup, World};
 use testkit::skip;
