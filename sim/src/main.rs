@@ -61,6 +61,8 @@ pub(crate) const fn protocol(baseline: Option<Baseline>) -> Protocol {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Write your running cluster as a scenario file
+    Export(commands::export::Flags),
     /// Try each single failure of a cluster, and show which services it takes down
     #[command(after_help = commands::what_if::EXIT_CODES)]
     WhatIf(commands::what_if::Flags),
@@ -274,6 +276,7 @@ fn shrink_plan(scenario: &str, seed: Option<u64>, file: Option<&Path>, out: &mut
 
 fn main_inner(cli: Cli, out: &mut impl Write) -> anyhow::Result<u8> {
     match cli.command {
+        Command::Export(flags) => commands::export::export(&flags, out),
         Command::WhatIf(flags) => commands::what_if::what_if(&flags, out),
         Command::List => list(out),
         Command::New { file } => write_example(&file, out),

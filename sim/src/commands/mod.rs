@@ -1,6 +1,7 @@
 //! The commands of `gossip-sim`.
 
 pub(crate) mod bench;
+pub(crate) mod export;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;
 pub(crate) mod plan_text;

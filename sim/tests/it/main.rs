@@ -11,6 +11,7 @@
 mod cut_off;
 mod detection;
 mod determinism;
+mod export;
 mod failures;
 mod files;
 mod fuzzing;
