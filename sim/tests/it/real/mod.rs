@@ -3,6 +3,7 @@
 mod figures;
 mod pressure;
 mod programs;
+mod rehearsal;
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};

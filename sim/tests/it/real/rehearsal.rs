@@ -1,0 +1,220 @@
+//! The rehearsal of a real cluster: export, `what-if`, and then the same failures for real.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use gossip_sim::results::outcome::Outcome;
+use gossip_sim::results::services::DOWN_US;
+use serde_json::{Value, json};
+use testkit::hosts::{self, Namespace};
+use testkit::http::http;
+use testkit::launch::{Launch, wait_for_api};
+use testkit::turn::Turn;
+
+use super::real;
+use crate::files::File;
+use crate::named_services::SHOP;
+use crate::skip::skip;
+use crate::what_if::down;
+
+/// The name, the zone and the service of each machine.
+const MACHINES: [(&str, &str, &str); 4] =
+    [("web1", "a", "web"), ("web2", "a", "web"), ("web3", "a", "web"), ("db1", "b", "db")];
+const SERVICES: [&str; 2] = ["db", "web"];
+
+struct Machine {
+    number: usize,
+    namespace: Namespace,
+    /// The daemon and the service, while the machine is on.
+    processes: Vec<Child>,
+}
+
+impl Machine {
+    fn new(switch: &Namespace, number: usize) -> Self {
+        let (name, zone, _) = MACHINES[number];
+        let address = format!("ip addr add {}/16 dev eth1", hosts::v4(number + 1));
+        let namespace = hosts::connected(switch, number + 1, name, &address).unwrap();
+        namespace.sh(&format!("umask 022; printf '[labels]\\nzone = \"{zone}\"\\n' >/run/gossipd.toml")).unwrap();
+        let mut machine = Self { number, namespace, processes: Vec::new() };
+        machine.boot();
+        machine
+    }
+
+    fn command(&self, program: &Path) -> Command {
+        let [nsenter, arguments @ ..] = self.namespace.entry();
+        let mut command = Command::new(nsenter);
+        command.args(arguments).arg(program);
+        command
+    }
+
+    fn socket(&self) -> PathBuf {
+        format!("/proc/{}/root/run/gossipd.sock", self.namespace.pid()).into()
+    }
+
+    fn request(&self, method: &str, path: &str, body: &Value) -> Value {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let response = http(&self.socket(), method, path, &body).unwrap();
+        assert_eq!(response.status, 200, "{}", response.body);
+        serde_json::from_str(&response.body).unwrap()
+    }
+
+    fn boot(&mut self) {
+        self.namespace.sh("ip link set eth1 up").unwrap();
+        let launch = Launch {
+            hostname: MACHINES[self.number].0,
+            profile: "",
+            config: "/run/gossipd.toml".as_ref(),
+            state_dir: "/run/state".as_ref(),
+            socket: "/run/gossipd.sock".as_ref(),
+            listen_addr: &hosts::v4(self.number + 1),
+            port: 7946,
+        };
+        let mut daemon = launch.command(self.command(&gossipd())).spawn().unwrap();
+        wait_for_api(&mut daemon, &self.socket()).unwrap();
+        let script = "import socket; server = socket.create_server(('', 80))\nwhile True: server.accept()[0].close()";
+        let service = self.command("python3".as_ref()).args(["-c", script]).stdin(Stdio::null()).spawn().unwrap();
+        self.processes = vec![daemon, service];
+    }
+
+    fn lose_power(&mut self) {
+        self.namespace.sh("ip link set eth1 down").unwrap();
+        self.end_processes();
+    }
+
+    /// As systemd does it.
+    fn shut_down(&mut self) {
+        self.namespace.sh(&format!("kill -PWR {0}; sleep 2; kill -TERM {0}", self.processes[0].id())).unwrap();
+        self.processes[0].wait().unwrap();
+        self.lose_power();
+    }
+
+    fn end_processes(&mut self) {
+        for mut process in self.processes.drain(..) {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+
+    fn usable(&self, query: &str) -> Vec<Value> {
+        self.request("GET", &format!("/v1/endpoints?usable=true{query}"), &Value::Null)["endpoints"]
+            .as_array()
+            .unwrap()
+            .clone()
+    }
+
+    /// The services of which no endpoint that this node offers accepts a connection.
+    fn unserved(&self) -> Vec<String> {
+        let connects = |endpoint: &Value| {
+            let ip = endpoint["addresses"][0].as_str().unwrap().split('/').next().unwrap();
+            self.namespace.sh(&format!("timeout 1 bash -c '</dev/tcp/{ip}/80'")).is_ok()
+        };
+        let is_served =
+            |service: &&str| self.usable(&format!("&last_resort=true&service={service}")).iter().any(connects);
+        SERVICES.into_iter().filter(|service| !is_served(service)).map(str::to_owned).collect()
+    }
+
+    /// The services that stay unserved for as long as `what-if` needs to call them down.
+    fn down(&self) -> Vec<String> {
+        let end = Instant::now() + Duration::from_micros(2 * DOWN_US);
+        let mut down = self.unserved();
+        while Instant::now() < end {
+            let unserved = self.unserved();
+            down.retain(|service| unserved.contains(service));
+            sleep(Duration::from_millis(200));
+        }
+        down
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.end_processes();
+    }
+}
+
+fn gossipd() -> PathBuf {
+    Path::new(env!("CARGO_BIN_EXE_gossip-sim")).with_file_name("gossipd")
+}
+
+fn wait_until_all_serve(machines: &[Machine]) {
+    let end = Instant::now() + Duration::from_secs(180);
+    while !machines.iter().all(|machine| machine.usable("").len() == MACHINES.len() && machine.unserved().is_empty()) {
+        assert!(Instant::now() < end, "not all endpoints are usable");
+        sleep(Duration::from_millis(200));
+    }
+}
+
+fn form_cluster(switch: &Namespace) -> Vec<Machine> {
+    let machines: Vec<_> = (0..MACHINES.len()).map(|number| Machine::new(switch, number)).collect();
+    let token = machines[0].request("POST", "/v1/cluster/init", &json!({}))["worker_token"].clone();
+    for machine in &machines[1..] {
+        machine.request("POST", "/v1/cluster/join", &json!({ "token": token, "remotes": [hosts::v4(1)] }));
+    }
+    for (machine, (.., service)) in machines.iter().zip(MACHINES) {
+        let endpoint = json!({ "service": { "name": service }, "task": service, "labels": { "gossipd.check": "tcp://127.0.0.1:80" } });
+        machine.request("PUT", "/v1/networks/host/endpoints", &json!({ "endpoints": [endpoint] }));
+    }
+    wait_until_all_serve(&machines);
+    machines
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn failures_of_a_real_cluster_take_down_the_services_that_what_if_names() {
+    let _turn = Turn::take();
+    let switch = match hosts::switch() {
+        Ok(switch) if gossipd().exists() => switch,
+        Ok(_) => return skip("needs the program gossipd"),
+        Err(why) => return skip(&why),
+    };
+    let mut machines = form_cluster(&switch);
+
+    let file = File::new("rehearsal", "");
+    let (code, _, stderr) = file.sim("export", &["--socket", machines[1].socket().to_str().unwrap()]);
+    assert_eq!((code, stderr.as_str()), (0, ""));
+    let (code, text, stderr) = file.sim("what-if", &["--json", "-"]);
+    assert_eq!(code, 0, "{text}{stderr}");
+    let result = serde_json::from_str(&text).unwrap();
+
+    let failures: [(&str, &str, &[usize], &[&str]); 3] =
+        [("power-loss", "db1", &[3], &["db"]), ("reboot", "web2", &[1], &[]), ("zone-lost", "a", &[0, 1, 2], &["web"])];
+    for (kind, target, hit, expected) in failures {
+        for number in hit {
+            if kind == "reboot" { machines[*number].shut_down() } else { machines[*number].lose_power() }
+        }
+        let survivor = machines.iter().find(|machine| !hit.contains(&machine.number)).unwrap();
+        assert_eq!(survivor.down(), expected, "{kind} {target}, for real");
+        assert_eq!(down(&result, kind, target), expected, "{kind} {target}, simulated");
+
+        for number in hit {
+            machines[*number].boot();
+        }
+        wait_until_all_serve(&machines);
+    }
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn file_with_services_runs_on_real_daemons() {
+    let events = "tags = ['primary']
+        [[event]]\nkind = 'reboot'\nhosts = 'db1'\nat_ms = 5_000\nfor_ms = 6_000
+        [[event]]\nkind = 'crash-service'\nservice = 'web'\nhosts = 'web2'\nat_ms = 6_000
+        [recovery]\nwithin_ms = 15_000";
+    let file = File::new("real-services", &format!("restart_grace_s = 5\n{SHOP}{events}"));
+    let Some(text) = real(file.dir(), &["mine.toml", "--json", "both.json"]) else { return };
+    assert!(text.starts_with("db: down for") || text.starts_with("primary.db: down for"), "{text}");
+
+    let both: Vec<Outcome> = serde_json::from_slice(&std::fs::read(file.dir().join("both.json")).unwrap()).unwrap();
+    for outcome in both {
+        let figure = |name: &str| outcome.figures[&format!("service.{name}")];
+        assert!(figure("db.down_ms") >= 9_000 && figure("primary.db.down_ms") >= 9_000, "{text}");
+        assert!(figure("web.down_ms") == 0 && figure("web.disturbed_ms") >= 1_500, "{text}");
+        // The check has taken the crashed service out, and the database is back.
+        assert!(
+            outcome.services.iter().all(|service| service.requests.last().unwrap().ppm == [Some(1_000_000)]),
+            "{text}"
+        );
+    }
+}
