@@ -4,7 +4,7 @@
 #   build-packages.sh [--no-simulator] [DIRECTORY]         for this machine; default: target/packages
 #   build-packages.sh --portable MAINTAINER DIRECTORY      for amd64 and arm64, with glibc 2.28; release.sh calls this
 #
-# --no-simulator shortens the build: the tarball then lacks gossip-sim, which is in no package.
+# --no-simulator shortens the build: there is no package gossip-sim then, and the tarball lacks that program.
 #
 # Uses the profile `dist` (fat LTO). Needs dpkg-dev and cargo-deb (cargo install --locked cargo-deb).
 set -eu
@@ -67,7 +67,7 @@ for program in gossipd gossipctl; do "$(built "$(uname -m)")/$program" generate 
 gzip -9nf "$stage"/generated/man/*.1
 
 mkdir -p "$out"
-rm -f "$out"/gossipd* "$out/SHA256SUMS"
+rm -f "$out"/gossipd* "$out"/gossip-sim_*.deb "$out/SHA256SUMS"
 for machine in $machines; do
   name=gossipd-$version-$machine-linux
   programs=$(built "$machine")
@@ -87,6 +87,7 @@ for machine in $machines; do
     dpkg-deb --extract "$deb" "$stage/$name/packages/$package"
     for program in "$stage/$name/packages/$package"/usr/bin/*; do ln -f "$stage/$name/bin/${program##*/}" "$program"; done
   done
+  [ -z "$simulator" ] || cargo deb --package "$simulator" --profile dist --no-build --no-strip --locked --output "$out/" "$@"
   cp -r "$stage"/generated/* deploy docs README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE LICENSES.md "$stage/$name/"
   tar --sort=name --owner=0 --group=0 --numeric-owner -C "$stage" -czf "$out/$name.tar.gz" "$name"
 done

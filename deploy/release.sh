@@ -70,10 +70,10 @@ deploy/release/pages.sh "$site" "$new"
 
 step "programs and packages"
 deploy/build-packages.sh --portable "$contact" "$work/packages"
-mv "$work"/packages/gossipd* "$new/$minor/"
+mv "$work"/packages/gossip* "$new/$minor/"
 
 step "signatures"
-for earlier in "$out/$minor"/gossipd*; do [ ! -e "$earlier" ] || cp -p "$earlier" "$new/$minor/"; done
+for earlier in "$out/$minor"/gossip*; do [ ! -e "$earlier" ] || cp -p "$earlier" "$new/$minor/"; done
 [ ! -e "$out/gossipd.gpg" ] || cp "$out/gossipd.gpg" "$new/"
 deploy/release/sign.sh "$signer" "$new/$minor"
 deploy/release/installers.sh "$site" "$version" "$signer" "$new"

@@ -259,7 +259,7 @@ fn firewall_rules_in_the_deployment_guide_are_as_tested() {
     assert!(text.contains(&format!("ufw status verbose\n{status}```")), "{status}");
 }
 
-/// Runs its arguments with stand-ins for `cargo` and `dpkg-deb`, in the folder `$0`. Prints the builds, and the programs of the tarball.
+/// Runs its arguments with stand-ins for `cargo` and `dpkg-deb`, in the folder `$0`. Prints the builds, the packages, and the programs of the tarball.
 const WITH_STAND_INS: &str = r#"
 mkdir "$0/bin"
 cat >"$0/bin/cargo" <<'end'
@@ -274,12 +274,12 @@ end
 printf '#!/bin/sh\nmkdir -p $3/usr/bin; touch $3/usr/bin/gossipd\n' >"$0/bin/dpkg-deb"
 chmod +x "$0"/bin/*
 PATH=$0/bin:$PATH CARGO_TARGET_DIR=$0 "$@" "$0/packages" >/dev/null
-cat "$0/builds"; tar -tf "$0"/packages/*.tar.gz | grep '/bin/.'
+cat "$0/builds"; ls "$0"/packages; tar -tf "$0"/packages/*.tar.gz | grep '/bin/.'
 "#;
 
 #[test]
 #[ignore = "needs sed, tar and gzip"]
-fn simulator_is_built_and_in_the_tarball_unless_an_option_leaves_it_out() {
+fn simulator_is_a_package_and_in_the_tarball_unless_an_option_leaves_it_out() {
     let build = |options: &[&str]| {
         let dir = tempfile::tempdir().unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/build-packages.sh");
@@ -288,6 +288,7 @@ fn simulator_is_built_and_in_the_tarball_unless_an_option_leaves_it_out() {
 
     let all = build(&[]).ok();
     assert!(all.contains("--package gossip-sim") && all.contains("/bin/gossip-sim"), "{all}");
+    assert!(all.contains("gossip-sim.deb"), "{all}");
 
     let without = build(&["--no-simulator"]).ok();
     assert!(without.contains("/bin/gossipctl-service") && !without.contains("gossip-sim"), "{without}");

@@ -16,7 +16,8 @@ echo 'mkdir -p $1; touch $1/index.html' | stand_in playground/build.sh
 stand_in deploy/build-packages.sh <<'end'
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1); mkdir -p $3 /run/empty/DEBIAN; cd $3
 printf 'Package: gossipd\nVersion: %s-1\nArchitecture: %s\nMaintainer: %s\nDescription: empty\n' $version $(dpkg --print-architecture) "$2" >/run/empty/DEBIAN/control
-dpkg-deb --build /run/empty .; touch gossipd-$version.tar.gz; sha256sum gossipd* >SHA256SUMS
+dpkg-deb --build /run/empty .; sed -i 's/^Package: .*/Package: gossip-sim/' /run/empty/DEBIAN/control
+dpkg-deb --build /run/empty .; touch gossipd-$version.tar.gz; sha256sum gossip* >SHA256SUMS
 end
 for tool in cargo cargo-deb zig clang readelf rustc; do echo 'echo /run' | stand_in /run/bin/$tool; done
 for tool in docker systemctl; do echo 'exit 1' | stand_in /run/bin/$tool; done
@@ -86,6 +87,8 @@ fn earlier_version_stays_installable_after_a_correction() {
     for (option, version) in [("--version 1.0.0", "1.0.0"), ("--version 1.0.1", "1.0.1"), ("", "1.1.0")] {
         publisher.installs(&format!("curl -fsSL $SITE/install.sh | sh -s -- {option}"), version);
     }
+
+    assert_eq!(publisher.run("grep -c '^Package: gossip-sim' /run/site/1.0/Packages"), "2\n");
 
     // Nothing is signed again that the key has not signed before.
     for (damage, words) in [
