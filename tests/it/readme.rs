@@ -1,6 +1,6 @@
 //! The README's examples for `gossipd dev` print what the README shows.
 //!
-//! `sim/tests/it/files.rs` runs its example of the simulator, and `.ci/machines` its commands for whole machines.
+//! `sim/tests/it/export.rs` runs its example of the simulator, and `.ci/machines` its commands for whole machines.
 
 use std::fs;
 use std::process::Command;

@@ -135,3 +135,22 @@ fn lists_that_are_missing_or_outdated_are_refused() {
     let (code, _, stderr) = file.sim("export", &["--socket", "none.sock"]);
     assert!(code == 2 && stderr.contains("cannot ask the daemon at none.sock"), "{stderr}");
 }
+
+/// Both pages show a cluster with `web` on three nodes and `db` on a fourth.
+#[test]
+#[ignore = "long"]
+fn readme_and_manual_show_what_the_commands_print() {
+    let names = ["web1", "web2", "web3", "db1"];
+    let members = (1..).zip(names).map(|(number, name)| member(number, name, json!({})));
+    let checked = || json!({ "labels": { "gossipd.check": "tcp://127.0.0.1:80" } });
+    let endpoints = (1..=4).map(|node| endpoint(node, if node == 4 { "db" } else { "web" }, checked()));
+    let file = File::new("export-readme", "");
+    let (_, text, _) = export(&file, &[members.collect(), endpoints.collect()]);
+    std::fs::write(file.dir().join("cluster.toml"), text).unwrap();
+    let (_, printed, _) = sim(file.dir(), &["what-if", "cluster.toml"]);
+
+    for page in [include_str!("../../../README.md"), include_str!("../../../docs/simulator.md")] {
+        let shown = page.split_once("$ gossip-sim what-if cluster.toml\n").unwrap().1.split_once("```").unwrap().0;
+        assert_eq!(printed, shown, "the page has to show:\n{printed}");
+    }
+}

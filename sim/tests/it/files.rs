@@ -283,15 +283,12 @@ fn run_by_a_plain_name_passes_and_fits_on_a_screen_unless_it_is_verbose() {
 }
 
 #[test]
-#[ignore = "long"]
-fn command_of_the_readme_prints_what_the_readme_shows() {
-    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).unwrap();
-    let (_, example) = readme.split_once("\n$ gossip-sim ").unwrap();
-    let (arguments, shown) = example.split_once("…\n```").unwrap().0.split_once('\n').unwrap();
-    let (code, text, stderr) = sim(Path::new("."), &Vec::from_iter(arguments.split(' ')));
-    assert_eq!(code, 0, "{text}{stderr}");
-    let printed = text.split_once("\n\n").unwrap().0;
-    assert_eq!(printed, shown.trim_end(), "the README has to show:\n{printed}");
+fn documented_services_are_valid() {
+    let mut blocks =
+        include_str!("../../../docs/simulator.md").split("```").filter_map(|part| part.strip_prefix("toml\n"));
+    let file = File::new("documented-services", blocks.find(|block| block.contains("[[service]]")).unwrap());
+    let (code, shown, stderr) = file.sim("show", &[]);
+    assert!(code == 0 && shown.contains("reboot db1"), "{shown}{stderr}");
 }
 
 #[test]
