@@ -3,7 +3,7 @@ import { faultsOfLink, faultsOfNode, stateOf } from "./map.js";
 
 const ENDS = { crash: "Power on", kill: "Start the process", pause: "Resume" };
 const add = (label, kind, ...lines) => ({ label, change: "add_event", what: [`kind = "${kind}"`, ...lines, ""].join("\n") });
-const ends = faults => faults.filter(({ kind }) => kind !== "leave").map(({ kind, event }) => ({ label: ENDS[kind] ?? `End the ${kind}`, change: "end_event", what: event }));
+const ends = faults => faults.filter(({ kind }) => !["leave", "reboot"].includes(kind)).map(({ kind, event }) => ({ label: ENDS[kind] ?? `End the ${kind}`, change: "end_event", what: event }));
 
 const ofNetwork = (...where) => [
   add("Cut", "cut", ...where),

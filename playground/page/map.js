@@ -3,7 +3,7 @@ import { $, button, element, fill, setAttribute, setText } from "./dom.js";
 
 const SYMBOLS = { ready: "●", suspect: "?", down: "✕", left: "–", drained: "◐", detour: "↷", unlisted: "·" };
 const BELIEFS = { detour: "reachable by a detour", unlisted: "not listed" };
-const TRUTHS = { crash: "off", kill: "killed", pause: "paused", freeze: "paused", leave: "left", lies: "liar", "restart-announced": "restarts" };
+const TRUTHS = { crash: "off", kill: "killed", pause: "paused", freeze: "paused", leave: "left", reboot: "reboots", lies: "liar", "restart-announced": "restarts" };
 // More regions get no links: their number grows with the square.
 const LINKED_MAX = 8;
 // Up to so many nodes of a region stand in a circle.

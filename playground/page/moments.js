@@ -11,7 +11,7 @@ const RACE_MS = 12_000;
 export function momentsOf({ regions, faults, actions, recovery }) {
   const ofFault = fault => {
     const { hosts } = fault, kind = kindOf(fault), status = hosts.length && !fault.what.path?.udp_only ? STATUS[kind] : undefined;
-    const isPermanent = ["crash", "kill", "leave"].includes(kind) || recovery.mode !== "heal";
+    const isPermanent = ["crash", "crash-service", "kill", "leave"].includes(kind) || recovery.mode !== "heal";
     const untilMs = (fault.until_us ?? (isPermanent ? Infinity : recovery.at_us)) / 1000;
     return [
       { kind, hosts, status, atMs: fault.at_us / 1000, untilMs, words: faultWords(regions, fault) },

@@ -22,6 +22,7 @@ export function faultWords(regions, fault) {
   if (!path || kind === "deaf") {
     return {
       crash: `${who} lost power`, kill: `The daemon on ${who} was killed`, pause: `The daemon on ${who} froze`, leave: `${who} left the cluster`,
+      reboot: `${who} began to reboot`, "crash-service": `${fault.what.service} crashed on ${who}`,
       freeze: `${who} stood still`, link: `The link of ${who} became ${fault.what.download ? "full" : "slow"}`,
       deaf: `${who} went deaf`, lies: `${who} began to tell a lie every ${everyUs / 1e6} s`, slow: `${who} became slow`, clock: `The clock of ${who} went wrong`,
     }[kind] ?? `${who} got the fault “${kind}”`;
@@ -38,7 +39,7 @@ export function faultWords(regions, fault) {
 
 export function endWords(regions, fault) {
   const who = namesOf(regions, fault.hosts) || "The link";
-  return { crash: `${who} got power again`, kill: `The daemon on ${who} started again`, deaf: `${who} could hear again`, lies: `${who} stopped lying`, cut: `${who} came back` }[kindOf(fault)] ?? `${who} recovered`;
+  return { crash: `${who} got power again`, reboot: `${who} booted`, kill: `The daemon on ${who} started again`, deaf: `${who} could hear again`, lies: `${who} stopped lying`, cut: `${who} came back` }[kindOf(fault)] ?? `${who} recovered`;
 }
 
 // `setting` is an availability or a role, if the operator has set one.
@@ -71,6 +72,8 @@ export const lieWords = (claim, victim) => ({
 // Why gossipd acts as it does, by the kind of an event.
 export const REASONS = {
   crash: "A missed heartbeat starts probes at once. When two more nodes confirm the silence, the node is suspect and gets no traffic. With the default profile, it is down after 3.5 s.",
+  reboot: "The node announces its shutdown, so traffic leaves it two seconds before its services stop.",
+  "crash-service": "The node's own health check notices the crash, and the node tells all others.",
   freeze: "Traffic leaves a silent machine at once, which is easy to undo. With the default profile, 3 s of silence do not make it down.",
   kill: "The machine refuses the probes, so the daemon is surely gone, and there is no need to wait.",
   pause: "The machine still accepts connections, so gossipd waits some seconds: a short freeze should not move services.",

@@ -1,6 +1,8 @@
 //! What the page shows, as JSON. Figures are the rows of the command line's report.
 
-use gossip_sim::results::outcome::Outcome;
+use std::collections::BTreeSet;
+
+use gossip_sim::results::outcome::{Outcome, Requests};
 use gossip_sim::scenario::plan::{Fault, IDS_PER_EVENT, SpecSetting, What};
 use gossip_sim::stepped::SteppedRun;
 use gossip_sim::{HostId, Plan, report};
@@ -100,13 +102,31 @@ fn downs(outcome: &Outcome) -> Value {
     json!({"reports": shown, "more": more.len(), "faults": outcome.faults})
 }
 
+/// The rows about requests, and their shares over time: for each named service its worst region, or else for each region.
+fn requests(outcome: &Outcome) -> (Vec<Vec<String>>, Vec<Requests>) {
+    if outcome.services.is_empty() {
+        return (report::request_rows(outcome), outcome.requests.clone());
+    }
+    let services = report::worst_first(outcome);
+    let times: BTreeSet<_> =
+        outcome.services.iter().flat_map(|service| &service.requests).map(|sample| sample.at_us).collect();
+    let sample = |at_us: u64| {
+        let worst = |samples: &[Requests]| {
+            samples.iter().rfind(|sample| sample.at_us <= at_us)?.ppm.iter().flatten().copied().min()
+        };
+        Requests { at_us, ppm: services.iter().map(|(service, _)| worst(&service.requests)).collect() }
+    };
+    (report::service_rows(outcome), times.into_iter().map(sample).collect())
+}
+
 pub(crate) fn report(ours: &SteppedRun, foca: Option<&SteppedRun>) -> Value {
     let outcome = ours.outcome();
+    let (requests, shares) = requests(&outcome);
 
     let broken = ours.world().checks().results().into_iter().filter(|check| check.failed > 0 && !check.is_measure());
     json!({
-        "requests": report::request_rows(&outcome),
-        "shares": outcome.requests,
+        "requests": requests,
+        "shares": shares,
         "downs": downs(&outcome),
         "foca": foca.map(|run| downs(&run.outcome())),
         "broken": broken.map(|check| format!("{}: {}", check.name, check.what)).collect::<Vec<_>>(),

@@ -146,6 +146,17 @@ test("the example of gossip-sim opens as a file, takes a click, and has the nati
   await compareWithNative(page);
 });
 
+test("a file with named nodes and services opens, names the service that is down, and has the native hash", async context => {
+  const file = `profile = "patient"
+node = [{ name = "web1" }, { name = "web2" }, { name = "db1" }]
+service = [{ name = "web", hosts = ["web1", "web2"] }, { name = "db", hosts = "db1" }]
+event = [{ kind = "reboot", hosts = "db1", at_ms = 5_000, for_ms = 5_000 }, { kind = "crash-service", service = "web", hosts = "web2", at_ms = 6_000 }]
+`;
+  const page = await visit(context, linkOf(file));
+  await compareWithNative(page);
+  assert.match(squeezed(await page.locator("#requests").innerText()), /^db: down for .* web: 50 % failed for /);
+});
+
 test("damaged, oversized and foreign links give a sentence, and a story still plays", async context => {
   for (const [link, sentence] of [
     ["#nonsense", /damaged or was cut off/],
