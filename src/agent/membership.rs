@@ -16,6 +16,7 @@ use super::convert::api_member;
 use super::event_log::EventLog;
 use super::mutex::lock;
 use super::net::addresses::{Addresses, SharedAddresses, address_problem};
+use super::port_watch::PortWatch;
 use super::protocol_task::errors::Stopped;
 use super::protocol_task::handle::CoreHandle;
 use super::security::Trust;
@@ -38,6 +39,8 @@ pub(super) struct Membership {
     pub handover_lock: tokio::sync::Mutex<()>,
     /// The history of the event stream.
     pub event_log: Arc<EventLog>,
+    /// The watch of registered ports.
+    pub ports: Arc<PortWatch>,
     /// This node's addresses.
     pub addresses: SharedAddresses,
     /// When the tasks were started.

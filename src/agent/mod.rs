@@ -16,6 +16,7 @@
 //! | `protocol_task` | the task that runs the `Driver` with its `Node`, on the sockets and the disk |
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `directory` | endpoints and nodes by name |
+//! | `own_endpoints`, `port_watch` | the endpoints that this node looks after; whether a server listens on their ports |
 //! | `membership` | handles of a running membership |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node, and their health checks |
 //! | `programs` | calls between programs, their reports, and the data and the status that the services agent has |
@@ -57,6 +58,8 @@ pub mod metrics;
 mod mutex;
 mod net;
 mod obstacles;
+mod own_endpoints;
+mod port_watch;
 mod programs;
 mod protocol_task;
 mod security;

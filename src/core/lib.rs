@@ -7,7 +7,7 @@
 //! record <- wire <- node, ca
 //! node, streak <- driver
 //! record <- reserved, traffic
-//! dns, open_files, telemetry
+//! dns, open_files, tcp_listeners, telemetry
 //! ```
 //!
 //! To add a command or a write to the core, also draw it in `sim/src/scenario/hunt`, and judge its answer in `sim/src/world/promises`.
@@ -25,6 +25,7 @@ pub mod open_files;
 pub mod record;
 pub mod reserved;
 pub mod streak;
+pub mod tcp_listeners;
 #[cfg(feature = "telemetry")]
 pub mod telemetry;
 pub mod traffic;

@@ -6,7 +6,34 @@
 //!
 //! A change of the rule goes into the table test here, and into the table in `docs/concepts.md`.
 
+use std::collections::BTreeMap;
+
+use crate::record::network::EndpointState;
 use crate::record::{Availability, Status};
+use crate::reserved::{CHECK_FAILURE_LABEL, CHECK_LABEL};
+
+/// How the failure of an endpoint begins if the watch of its port has taken it out. Nodes of other versions read this.
+const SILENT_PORT: &str = "no server listens ";
+/// The same while the server is expected to start.
+const STARTING_PORT: &str = "no server listens yet ";
+
+/// The failure of an endpoint whose port has lost its server.
+pub fn silent_port_failure(port: u16, is_starting: bool) -> String {
+    let start = if is_starting { STARTING_PORT } else { SILENT_PORT };
+    format!("{start}on port {port} (--check none turns this watch off)")
+}
+
+/// Whether only the watch of its port has taken an endpoint out.
+pub fn is_only_silent(state: EndpointState, labels: &BTreeMap<String, String>) -> bool {
+    state == EndpointState::Unhealthy
+        && !labels.contains_key(CHECK_LABEL)
+        && labels.get(CHECK_FAILURE_LABEL).is_some_and(|why| why.starts_with(SILENT_PORT))
+}
+
+/// Whether a failure only says that a watched server has not started yet.
+pub fn is_start_failure(why: &str) -> bool {
+    why.starts_with(STARTING_PORT)
+}
 
 /// Whether the endpoints of a node get new connections. A lower class comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,11 +51,20 @@ pub enum Traffic {
 pub enum Offer {
     /// Whenever they match the question.
     Usable,
-    /// Only if no usable endpoint matches it. The node is suspect and has given no reason, so it may just be late.
+    /// Only if no usable endpoint matches it. The node is suspect and has given no reason, so it may just be late. Or only the watch of
+    /// its port has taken the endpoint out: servers such as etcd look up their peers before they listen.
     LastResort,
 }
 
 impl Offer {
+    /// The best offer that an endpoint can have, whatever its node does.
+    pub fn of_endpoint(state: EndpointState, labels: &BTreeMap<String, String>) -> Option<Self> {
+        match state {
+            EndpointState::Enabled => Some(Self::Usable),
+            _ => is_only_silent(state, labels).then_some(Self::LastResort),
+        }
+    }
+
     /// The answer to a question, from all that match it: the usable ones, or else the last resort.
     pub fn best<T>(mut matching: Vec<T>, offer: impl Fn(&T) -> Self) -> Vec<T> {
         let best = matching.iter().map(&offer).min();

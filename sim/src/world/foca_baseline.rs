@@ -232,6 +232,7 @@ impl Baseline {
             | Command::Credential(_)
             | Command::SpecStored { .. }
             | Command::Applied(_)
+            | Command::AppliedOfServices(_)
             | Command::Metadata(_)
             | Command::ServicesAgent(_)
             | Command::Shutdown

@@ -1,5 +1,5 @@
 //! The programs of this machine that report which changes they have applied. The protocol core gets the lowest revision, so
-//! `--wait` waits for the slowest program.
+//! `--wait` waits for the slowest program. A program that names its services holds up only their changes.
 //!
 //! Their names are stored: after a restart, this node confirms nothing until each program has reported again, or its time is over.
 
@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use gossipd_client::api::{Problem, ProblemKind};
-use gossipd_core::node::{APPLIED_REPORT_TTL, Command};
+use gossipd_core::node::{APPLIED_REPORT_TTL, Command, ServiceTag};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -18,6 +18,8 @@ use crate::agent::storage::shared::SharedState;
 
 /// Programs beside the services agent, at most.
 const NAMES_MAX: usize = 32;
+/// A program with more services counts as one that follows all services.
+const SERVICES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,14 +30,22 @@ enum Program {
     Named(String),
 }
 
-/// The last revision of each program, and when that report ends.
+#[derive(Debug, Clone)]
+struct Report {
+    revision: u64,
+    end: Instant,
+    /// The services whose changes wait for the program; `None`: all changes do.
+    services: Option<Vec<ServiceTag>>,
+}
+
+/// The last report of each program.
 #[derive(Debug, Clone, Default)]
-struct Reports(BTreeMap<Program, (u64, Instant)>);
+struct Reports(BTreeMap<Program, Report>);
 
 impl Reports {
-    fn set(&mut self, program: Program, revision: Option<u64>, now: Instant) {
+    fn set(&mut self, program: Program, revision: Option<u64>, services: Option<Vec<ServiceTag>>, now: Instant) {
         match revision {
-            Some(revision) => self.0.insert(program, (revision, now + APPLIED_REPORT_TTL)),
+            Some(revision) => self.0.insert(program, Report { revision, end: now + APPLIED_REPORT_TTL, services }),
             None => self.0.remove(&program),
         };
     }
@@ -43,23 +53,43 @@ impl Reports {
     /// Drops the programs that are silent. Returns whether there was such a program.
     fn expire(&mut self, now: Instant) -> bool {
         let before = self.0.len();
-        self.0.retain(|_, (_, end)| *end > now);
+        self.0.retain(|_, report| report.end > now);
         self.0.len() < before
     }
 
     /// No report ends before this time, also no report that is still to come.
     fn next_end(&self, now: Instant) -> Instant {
-        self.0.values().map(|(_, end)| *end).min().unwrap_or(now + APPLIED_REPORT_TTL)
+        self.0.values().map(|report| report.end).min().unwrap_or(now + APPLIED_REPORT_TTL)
     }
 
     fn lowest(&self) -> Option<u64> {
-        self.0.values().map(|(revision, _)| *revision).min()
+        self.0.values().filter(|report| report.services.is_none()).map(|report| report.revision).min()
+    }
+
+    fn lowest_of_services(&self) -> BTreeMap<ServiceTag, u64> {
+        let mut lowest = BTreeMap::new();
+        for report in self.0.values() {
+            for service in report.services.iter().flatten() {
+                let revision = lowest.entry(*service).or_insert(report.revision);
+                *revision = report.revision.min(*revision);
+            }
+        }
+        lowest
     }
 
     fn names(&self) -> Vec<String> {
         let name = |program: &Program| if let Program::Named(name) = program { Some(name.clone()) } else { None };
         self.0.keys().filter_map(name).collect()
     }
+}
+
+/// The services of a report: names with commas between them, or `*`.
+fn tags(services: &str) -> Vec<ServiceTag> {
+    let names = services.split(',').filter(|name| !name.is_empty());
+    if services == "*" || names.clone().count() > SERVICES_MAX {
+        return vec![ServiceTag::ALL];
+    }
+    names.map(ServiceTag::of).collect()
 }
 
 /// See the module.
@@ -81,7 +111,7 @@ impl Appliers {
         let agent = state.services_agent().map(|_| Program::ServicesAgent);
         *reports = Reports::default();
         for program in state.appliers().into_iter().map(Program::Named).chain(agent) {
-            reports.set(program, Some(0), Instant::now());
+            reports.set(program, Some(0), None, Instant::now());
         }
         reports.lowest()
     }
@@ -99,6 +129,7 @@ impl Appliers {
         name: String,
         agent: Option<u16>,
         revision: Option<u64>,
+        services: Option<&str>,
     ) -> Result<(), Problem> {
         if name.len() > NAME_BYTES_MAX || !name.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
             let what = format!("name {name:?}: expected up to {NAME_BYTES_MAX} printable ASCII characters");
@@ -112,7 +143,12 @@ impl Appliers {
             None if name.is_empty() && revision.is_none() && !reports.0.contains_key(&Program::ServicesAgent) => None,
             None => self.state.read().services_agent(),
         };
-        reports.set(agent.map_or(Program::Named(name), |_| Program::ServicesAgent), revision, Instant::now());
+        reports.set(
+            agent.map_or(Program::Named(name), |_| Program::ServicesAgent),
+            revision,
+            services.map(tags),
+            Instant::now(),
+        );
         let names = reports.names();
         if names.len() > NAMES_MAX {
             let what = format!(
@@ -135,7 +171,9 @@ impl Appliers {
     }
 
     async fn tell(&self, core: &CoreHandle) -> Result<(), Problem> {
-        let lowest = lock(&self.reports).lowest();
+        let reports = lock(&self.reports).clone();
+        let lowest = reports.lowest();
+        core.command(Command::AppliedOfServices(reports.lowest_of_services())).await?;
         Ok(core.command(Command::Applied(lowest)).await?)
     }
 
@@ -167,8 +205,8 @@ mod tests {
     fn silent_program_counts_until_its_own_time_is_over() {
         let (mut reports, start) = (Reports::default(), Instant::now());
         let half = start + APPLIED_REPORT_TTL / 2;
-        reports.set(Program::Named("slow".to_owned()), Some(1), start);
-        reports.set(Program::ServicesAgent, Some(9), half);
+        reports.set(Program::Named("slow".to_owned()), Some(1), None, start);
+        reports.set(Program::ServicesAgent, Some(9), None, half);
         assert_eq!((reports.expire(half), reports.lowest()), (false, Some(1)));
         let end = reports.next_end(half);
         assert_eq!((end, reports.expire(end), reports.lowest()), (start + APPLIED_REPORT_TTL, true, Some(9)));

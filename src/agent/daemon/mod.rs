@@ -43,7 +43,7 @@ use self::appliers::Appliers;
 use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
 use super::config::{ChosenProfile, OnTerminate, Settings};
-use super::endpoints::health_checks;
+use super::endpoints::upkeep;
 use super::event_log::EventLog;
 use super::history;
 use super::member_tasks::address_watch::{AddressConfig, AddressWatch};
@@ -58,6 +58,7 @@ use super::net::addresses::{
 use super::net::seeds;
 use super::net::sockets::{BindError, Sockets};
 use super::net::tcp::Connection;
+use super::port_watch::{self, PortWatch};
 use super::programs::calls;
 use super::programs::reports::ProgramReports;
 use super::programs::services_data;
@@ -74,6 +75,7 @@ use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
 use super::security::{self, NewMembership, Trust, TrustError};
 use super::storage::files::StateError;
+use super::storage::listened::Listened;
 use super::storage::shared::SharedState;
 use super::storage::state_dir::{StateDir, StoredCluster};
 use super::time::{parse_duration, rfc3339, shortened, unix_ms};
@@ -111,6 +113,7 @@ struct StartState {
     proofs: Vec<SignedSpec>,
     tables: Vec<StoredTable>,
     leases: BTreeMap<OwnEndpoint, Duration>,
+    listened: Vec<Listened>,
     /// What local programs have attached to this node.
     metadata: BTreeMap<String, String>,
     /// The members before the restart, if they were known.
@@ -140,6 +143,7 @@ impl StartState {
             proofs: database.proofs()?,
             tables: database.tables()?,
             leases,
+            listened: dir.listened(),
             metadata: dir.metadata(),
             members: None,
             process: random()?,
@@ -679,12 +683,13 @@ impl Daemon {
         sockets: Sockets,
         addresses: Addresses,
         contacts: Vec<SocketAddr>,
-        start: StartState,
+        mut start: StartState,
     ) -> Arc<Membership> {
         let stored = trust.stored();
         metrics::certificate_expiry(stored.certificate_expires_at_ms);
         let (surroundings, forming) = self.surroundings(&stored, &start);
         let (clock, generation) = (start.clock, start.generation);
+        let ports = Arc::new(PortWatch::new(self.state.clone(), std::mem::take(&mut start.listened)));
         let driver = self.driver(&trust, addresses, contacts, start, forming.is_some());
         let trust = Arc::new(trust);
         let Sockets { udp, tcp, addr } = sockets;
@@ -698,6 +703,8 @@ impl Daemon {
             state: self.state.clone(),
             event_log: Arc::clone(&event_log),
             removed: self.removed.clone(),
+            first_writes: ports.first_writes(driver.node()),
+            last_writes: port_watch::last_writes,
         };
         let (core, core_task) = protocol_task::spawn(driver, env, forming.is_some(), stopped.clone());
         let shared: SharedAddresses = Arc::new(Mutex::new(addresses));
@@ -711,7 +718,7 @@ impl Daemon {
         let (listeners, moved) = mpsc::channel(1);
         let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));
         let maintenance = tokio::spawn(maintain(Arc::clone(&trust), core.clone(), self.state.clone(), stopped.clone()));
-        let checks = health_checks::run(core.clone(), Arc::clone(&event_log), stopped.clone());
+        let checks = upkeep::run(core.clone(), Arc::clone(&event_log), Arc::clone(&ports), stopped.clone());
         let restore = services_data::restore(core.clone(), self.state.clone(), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
@@ -733,6 +740,7 @@ impl Daemon {
             surroundings,
             leadership: Arc::default(),
             event_log,
+            ports,
             addresses: shared,
             started: tokio::time::Instant::now(),
             must_have_address,

@@ -343,11 +343,13 @@ fn services<'a>(members: &[Host<'_>], usable: impl IntoIterator<Item = (NodeId, 
         });
         targets.collect()
     };
-    let is_suspect =
-        |(node, _): &(NodeId, &Endpoint)| owners.get(node).is_some_and(|owner| owner.status == Status::Suspect);
+    let is_last_resort = |(node, endpoint): &(NodeId, &Endpoint)| {
+        owners.get(node).is_some_and(|owner| owner.status == Status::Suspect)
+            || traffic::is_only_silent(endpoint.state, &endpoint.labels)
+    };
     let of_name = |(name, endpoints): (String, Vec<(NodeId, &Endpoint)>)| {
-        let (suspect, usable) = endpoints.into_iter().partition(is_suspect);
-        (name, [targets(Offer::Usable, usable), targets(Offer::LastResort, suspect)].concat().into())
+        let (last_resort, usable) = endpoints.into_iter().partition(is_last_resort);
+        (name, [targets(Offer::Usable, usable), targets(Offer::LastResort, last_resort)].concat().into())
     };
     named.into_iter().map(of_name).collect()
 }

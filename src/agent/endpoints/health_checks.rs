@@ -5,7 +5,8 @@
 //!
 //! - A passing check enables the endpoint, a failing one makes it unhealthy. A disabled endpoint is not checked, and no
 //!   check enables it.
-//! - A new endpoint is unhealthy until its first check has passed. The first check runs at once.
+//! - A new endpoint is unhealthy until its first check has passed. The first check runs at once. Without an interval of its own,
+//!   it is repeated quickly until then, so that a deploy does not wait for the next round.
 //! - [`CheckResults`] decides what the results write.
 //! - At most [`CONCURRENT_MAX`] checks run at the same time.
 
@@ -20,30 +21,24 @@ use gossipd_client::api::{
     CHECK_FALL_DEFAULT, CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_INTERVAL_LABEL, CHECK_LABEL,
     CHECK_RISE_DEFAULT, CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind, shorten,
 };
-use gossipd_core::driver::CheckResults;
-use gossipd_core::node::Node;
-use gossipd_core::record::Version;
-use gossipd_core::record::network::{EndpointId, EndpointState, NetworkId};
+use gossipd_core::driver::{CheckResults, OwnEndpoint};
+use gossipd_core::record::network::EndpointState;
 use gossipd_core::streak::Streak;
-use gossipd_core::wire::endpoint_delta::Scope;
 use hyper::client::conn::http1;
 use hyper::http::uri::Authority;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::check_logins::strip_stored;
-use crate::agent::event_log::EventLog;
+use crate::agent::own_endpoints::{self, STARTING_INTERVAL, STARTING_MAX, Updates};
 use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
 use crate::agent::protocol_task::handle::CoreHandle;
 
 /// Checks that run at the same time, at most. Each needs a descriptor.
 pub(in crate::agent) const CONCURRENT_MAX: usize = 32;
-/// Pause after a change in the cluster before this node's endpoints are read again.
-const SETTLE_TIME: Duration = Duration::from_millis(10);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Largest value of the two thresholds.
@@ -153,7 +148,7 @@ impl Check {
     ///
     /// # Errors
     /// Why it fails.
-    async fn run(&self) -> Result<(), String> {
+    pub(super) async fn run(&self) -> Result<(), String> {
         let attempt = async {
             let connect = async { TcpStream::connect(&self.address).await.map_err(|error| error.to_string()) };
             match &self.target {
@@ -203,74 +198,55 @@ impl fmt::Display for Check {
     }
 }
 
-type Key = (NetworkId, EndpointId);
-
-/// The versions of this node's tables. They change with each own write.
-fn own_versions(node: &Node) -> Vec<(NetworkId, Version)> {
-    let (me, tables) = (node.identity().id, node.endpoints());
-    tables.networks().map(|network| (network, tables.version(Scope::Network(network), me))).collect()
-}
-
-/// The checks of this node's endpoints that are not disabled.
-fn own_checks(node: &Node) -> BTreeMap<Key, Check> {
-    let own = node.endpoints().endpoints_of(node.identity().id);
-    let endpoints = own.filter_map(|(name, body)| Some(((name.network, name.id), body.endpoint().ok()?)));
-    let checked = endpoints.filter(|(_, endpoint)| endpoint.state != EndpointState::Disabled);
-    checked.filter_map(|(key, endpoint)| Some((key, Check::stored(&endpoint.labels).ok()??))).collect()
-}
-
-/// Runs the checks until `stop` becomes true or its sender is dropped.
-pub(in crate::agent) async fn run(core: CoreHandle, event_log: Arc<EventLog>, mut stop: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = stop.wait_for(|stop| *stop) => {}
-        _ = async { tokio::join!(strip_stored(&core), follow(&core, &event_log)) } => {}
-    }
-}
-
 /// Starts and stops checks as this node's endpoints change.
-async fn follow(core: &CoreHandle, event_log: &EventLog) -> Result<(), Stopped> {
+pub(super) async fn follow(core: &CoreHandle, mut updates: Updates) -> Result<(), Stopped> {
     let slots = Arc::new(Semaphore::new(CONCURRENT_MAX));
     // Dropping the set ends all checks.
     let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<Key, (Check, AbortHandle)> = BTreeMap::new();
-    let mut changes = event_log.changes();
-    let mut seen = None;
+    let mut running: BTreeMap<OwnEndpoint, (Check, AbortHandle)> = BTreeMap::new();
     loop {
-        changes.borrow_and_update();
-        let versions = core.query(own_versions).await?;
-        if seen.as_ref() != Some(&versions) {
-            let checks = core.query(own_checks).await?;
-            running.retain(|key, (check, task)| {
-                let stays = checks.get(key) == Some(check);
-                if !stays {
-                    task.abort();
-                }
-                stays
-            });
-            for (key, check) in checks {
-                running.entry(key).or_insert_with(|| {
-                    let task = tasks.spawn(repeat(core.clone(), key, check.clone(), Arc::clone(&slots)));
-                    (check, task)
-                });
+        let own = own_endpoints::next(&mut updates).await?;
+        let in_use = own.endpoints.iter().filter(|(_, endpoint)| endpoint.state != EndpointState::Disabled);
+        let checks: BTreeMap<_, _> = in_use
+            .filter_map(|(key, endpoint)| Some((*key, (Check::stored(&endpoint.labels).ok()??, endpoint))))
+            .collect();
+        running.retain(|key, (check, task)| {
+            let stays = checks.get(key).is_some_and(|(wanted, _)| wanted == check);
+            if !stays {
+                task.abort();
             }
-            seen = Some(versions);
+            stays
+        });
+
+        for (key, (check, endpoint)) in checks {
+            running.entry(key).or_insert_with(|| {
+                let is_starting =
+                    endpoint.state == EndpointState::Unhealthy && !endpoint.labels.contains_key(CHECK_INTERVAL_LABEL);
+                let task = tasks.spawn(repeat(core.clone(), key, check.clone(), is_starting, Arc::clone(&slots)));
+                (check, task)
+            });
         }
         while tasks.try_join_next().is_some() {}
-        changes.changed().await.map_err(|_| Stopped)?;
-        sleep(SETTLE_TIME).await;
     }
 }
 
 /// Runs one check for ever, and writes the health of its endpoint.
-async fn repeat(core: CoreHandle, (network, id): Key, check: Check, slots: Arc<Semaphore>) {
+async fn repeat(
+    core: CoreHandle,
+    (network, id): OwnEndpoint,
+    check: Check,
+    mut is_starting: bool,
+    slots: Arc<Semaphore>,
+) {
     let mut results = CheckResults::new(network, id, Streak::new(check.fall, check.rise));
     // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
     let mut logged = None;
+    let began = Instant::now();
     loop {
         let Ok(slot) = slots.acquire().await else { return };
         let result = check.run().await;
         drop(slot);
+        is_starting &= result.is_err() && began.elapsed() < STARTING_MAX;
         if let Some(write) = results.add(core.clock.now().mono, result.clone().map_err(shorten)) {
             match core.write(write).await {
                 Ok(_) => {
@@ -288,7 +264,7 @@ async fn repeat(core: CoreHandle, (network, id): Key, check: Check, slots: Arc<S
                 Err(WriteRefused::Write(_) | WriteRefused::Store(_)) => {}
             }
         }
-        sleep(check.interval).await;
+        sleep(if is_starting { STARTING_INTERVAL } else { check.interval }).await;
     }
 }
 

@@ -1,11 +1,13 @@
 //! The endpoints of the cluster, for all parts of the daemon that need them: the API, DNS, targets for Prometheus, and the
 //! services directory.
 //!
-//! [`listing`] knows which endpoints can take traffic. [`writes`] changes those of this node, and [`health_checks`] checks them.
-//! [`references`] finds what a request names.
+//! [`listing`] knows which endpoints can take traffic. [`writes`] changes those of this node, and [`references`] finds what a request
+//! names. [`upkeep`] runs what looks after this node's endpoints: [`health_checks`], the watch of ports, and the [`notes`] of maintenance.
 
 mod check_logins;
 pub(super) mod health_checks;
 pub(super) mod listing;
+mod notes;
 pub(super) mod references;
+pub(super) mod upkeep;
 pub(super) mod writes;

@@ -5,20 +5,24 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd_client::api::{CHECK_FAILURE_LABEL, CHECK_LABEL, EndpointSpec, Problem, ProblemKind, check_traffic_labels};
 use gossipd_core::ca::random;
-use gossipd_core::driver::Terms;
+use gossipd_core::driver::{OwnEndpoint, Terms};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkError, NetworkId};
+use gossipd_core::reserved::Registered;
+use gossipd_core::traffic::is_only_silent;
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
 use super::health_checks::Check;
 use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
 use crate::agent::convert::parse_endpoint;
 use crate::agent::membership::Membership;
+use crate::agent::port_watch::{PortWatch, Sockets};
 use crate::agent::protocol_task::messages::AckTarget;
 
 /// Requests with this many endpoints are parsed on another thread: the protocol task runs on this one.
@@ -87,7 +91,23 @@ pub(crate) async fn parse_endpoints(
         }
         Ok(Parsed { network, endpoints, checked })
     };
-    if is_small { parse() } else { tokio::task::spawn_blocking(parse).await.map_err(Problem::internal)? }
+    let mut parsed =
+        if is_small { parse() } else { tokio::task::spawn_blocking(parse).await.map_err(Problem::internal)? }?;
+
+    let keys: Vec<_> = parsed.endpoints.keys().map(|id| (network, *id)).collect();
+    if let Some(sockets) = membership.ports.look(&keys).await {
+        for (id, endpoint) in parsed.endpoints.iter_mut().filter(|(_, new)| new.state == EndpointState::Enabled) {
+            await_server(&membership.ports, (network, *id), endpoint, &sockets);
+        }
+    }
+    Ok(parsed)
+}
+
+/// Keeps a watched endpoint out of use if its server has not started yet.
+fn await_server(ports: &PortWatch, key: OwnEndpoint, endpoint: &mut Endpoint, sockets: &Sockets) {
+    let Some(failure) = ports.start_failure(key, endpoint, sockets) else { return };
+    endpoint.state = EndpointState::Unhealthy;
+    endpoint.labels.insert(CHECK_FAILURE_LABEL.to_owned(), failure);
 }
 
 /// Gives an endpoint that is only written again the state that an operator or a program has given to its stored form.
@@ -95,6 +115,7 @@ pub(crate) fn keep_state(stored: &Endpoint, new: &mut Endpoint) {
     // `Parsed::with_health` keeps the result of a check of the daemon.
     if stored.state == EndpointState::Disabled || !new.labels.contains_key(CHECK_LABEL) {
         new.state = stored.state;
+        new.labels.remove(CHECK_FAILURE_LABEL);
         new.labels
             .extend(stored.labels.get(CHECK_FAILURE_LABEL).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.clone())));
     }
@@ -118,6 +139,10 @@ fn complete_addresses(network: NetworkId, data_path: IpAddr, endpoint: &mut Endp
     }
 }
 
+pub(super) fn id_of_task(me: NodeId, network: NetworkId, task: &str) -> EndpointId {
+    EndpointId::from_bytes(derive_id([b"gossipd endpoint 1", me.as_bytes(), network.as_bytes(), task.as_bytes()]))
+}
+
 fn with_ids(
     me: NodeId,
     network: NetworkId,
@@ -128,12 +153,7 @@ fn with_ids(
         let (id, endpoint) = parse_endpoint(spec)?;
         let id = match (id, &endpoint.task) {
             (Some(id), _) => id,
-            (None, Some(task)) => EndpointId::from_bytes(derive_id([
-                b"gossipd endpoint 1",
-                me.as_bytes(),
-                network.as_bytes(),
-                task.as_bytes(),
-            ])),
+            (None, Some(task)) => id_of_task(me, network, task),
             (None, None) => EndpointId::from_bytes(random().map_err(Problem::internal)?),
         };
         if let Some(other) = out.insert(id, endpoint) {
@@ -254,36 +274,61 @@ pub(crate) async fn change(
     change: EndpointChange,
 ) -> Result<Written, Problem> {
     let find_own = move |node: &Node| {
-        let (name, endpoint) = find_endpoint(node, &reference, network.as_deref(), Prefer::Own)?;
+        let (name, _) = find_endpoint(node, &reference, network.as_deref(), Prefer::Own)?;
         if name.owner == node.identity().id {
-            return Ok((name, endpoint));
+            return Ok(name);
         }
         let (id, host) = (name.id, hostname(node, name.owner));
         let what = format!("endpoint {id} is on {host}: only that node changes it; ask there");
         Err(ProblemKind::Conflict.problem(what))
     };
-    let (EndpointName { network, id, .. }, present) = membership.core.query(find_own).await??;
+    let EndpointName { network, id, .. } = membership.core.query(find_own).await??;
+    let ports = Arc::clone(&membership.ports);
+    let is_enabling = change == EndpointChange::State(EndpointState::Enabled);
+    let sockets = if is_enabling { ports.look(&[(network, id)]).await } else { None };
     let write = move |node: &Node| {
-        let present = drafted(node, network, id).unwrap_or(present);
+        let Some(mut present) = drafted(node, network, id) else { return of_missing(network, id, change) };
+        let has_check = present.labels.contains_key(CHECK_LABEL)
+            || Registered::of(&present.labels) == Some(Registered::CheckCommand);
         match change {
             // Its health check enables it, if it passes.
-            EndpointChange::State(EndpointState::Enabled) if present.labels.contains_key(CHECK_LABEL) => {
+            EndpointChange::State(EndpointState::Enabled) if has_check => {
                 let state = match present.state {
                     EndpointState::Disabled => EndpointState::Unhealthy,
                     state => state,
                 };
                 Write::SetState { network, id, state }
             }
+            EndpointChange::State(EndpointState::Enabled) if sockets.is_some() => {
+                present.state = EndpointState::Enabled;
+                present.labels.remove(CHECK_FAILURE_LABEL);
+                if let Some(sockets) = &sockets {
+                    await_server(&ports, (network, id), &mut present, sockets);
+                }
+                Write::Set { network, endpoints: vec![(id, Some(present))] }
+            }
             EndpointChange::State(state) => Write::SetState { network, id, state },
             EndpointChange::Health(failure) => {
                 // A program may report each result, and each time another reason.
-                let known =
-                    present.labels.get(CHECK_FAILURE_LABEL).filter(|_| present.state == EndpointState::Unhealthy);
+                let is_reported =
+                    present.state == EndpointState::Unhealthy && !is_only_silent(present.state, &present.labels);
+                let known = present.labels.get(CHECK_FAILURE_LABEL).filter(|_| is_reported);
                 Write::SetHealth { network, id, failure: failure.map(|reason| known.cloned().unwrap_or(reason)) }
             }
             EndpointChange::Remove => Write::Set { network, endpoints: vec![(id, None)] },
         }
     };
-    let version = membership.core.write_with(Terms::Plain, write).await?;
+    // An endpoint that is enabled keeps its lease.
+    let terms = if is_enabling { Terms::Unchanged } else { Terms::Plain };
+    let version = membership.core.write_with(terms, write).await?;
     Ok(Written { network, ids: vec![id], version })
+}
+
+/// The write for an endpoint whose removal waits for the disk. It does not bring the endpoint back.
+fn of_missing(network: NetworkId, id: EndpointId, change: EndpointChange) -> Write {
+    match change {
+        EndpointChange::State(state) => Write::SetState { network, id, state },
+        EndpointChange::Health(failure) => Write::SetHealth { network, id, failure },
+        EndpointChange::Remove => Write::Set { network, endpoints: vec![(id, None)] },
+    }
 }

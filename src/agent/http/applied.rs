@@ -7,7 +7,7 @@
 use axum::extract::State;
 use gossipd_client::api::{EndpointAcks, Problem};
 use gossipd_core::ca::random;
-use gossipd_core::record::Version;
+use gossipd_core::node::ServiceTag;
 use gossipd_core::wire::endpoint_delta::{Scope, VersionRef};
 use serde::Deserialize;
 
@@ -25,6 +25,8 @@ use crate::agent::protocol_task::messages::AckTarget;
 struct AppliedQuery {
     /// Wait for confirmations, at most this long. Default: "2s".
     wait: Option<String>,
+    /// Of the programs that follow only some services, wait for those with this service. Empty: for none of them. Default: for all.
+    service: Option<String>,
 }
 
 pub(super) fn routes() -> Routes {
@@ -35,11 +37,17 @@ pub(super) fn routes() -> Routes {
 /// waits for the proxies that confirm changes.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/applied", params(AppliedQuery),
     responses((status = 200, description = "The nodes, by whether their programs are done. `version` is null.", body = EndpointAcks), openapi::OfUsable)))]
-async fn get_applied(State(daemon): App, Params(AppliedQuery { wait }): Params<AppliedQuery>) -> Answer<EndpointAcks> {
+async fn get_applied(State(daemon): App, Params(query): Params<AppliedQuery>) -> Answer<EndpointAcks> {
+    let AppliedQuery { wait, service } = query;
     let membership = &*daemon.member()?;
     let wait = parse_wait(wait.as_deref())?.unwrap_or(ACKS_WAIT);
 
-    let version = Version { generation: 0, seq: u64::from_le_bytes(random().map_err(Problem::internal)?) };
+    let tag = match service.as_deref() {
+        None => ServiceTag::ALL,
+        Some("") => ServiceTag::NONE,
+        Some(name) => ServiceTag::of(name),
+    };
+    let version = tag.question(u64::from_le_bytes(random().map_err(Problem::internal)?));
     let question = VersionRef { scope: Scope::Attachments, owner: membership.trust.me, version };
     let Acks { confirmed, unconfirmed } = membership.core.wait_for_acks(AckTarget::Table(question), wait).await?;
     Ok(Json(EndpointAcks { version: None, confirmed, unconfirmed }))

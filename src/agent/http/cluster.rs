@@ -2,9 +2,8 @@
 
 use axum::extract::State;
 use gossipd_client::api::{
-    AppliedQuery, AppliedReport, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest,
-    InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, Metadata, Problem, ProblemKind,
-    ProgramReport, SelfInfo,
+    AppliedReport, ClusterInfo, ClusterState, ForceClusterRequest, ForceClusterResponse, InitRequest, InitResponse,
+    JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, Metadata, Problem, ProblemKind, ProgramReport, SelfInfo,
 };
 use gossipd_core::node::Node;
 use gossipd_core::record::{Role, base36_encode};
@@ -85,17 +84,28 @@ async fn set_metadata(State(daemon): App, _: MayWrite, Body(request): Body<Metad
     .await
 }
 
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
+struct ReportQuery {
+    /// Number of the rules by which the program plans, if it is a services agent. All nodes list it.
+    services_agent: Option<u16>,
+    /// Only changes of these services wait for the program: names with commas between them, or `*` for all services. Default: all
+    /// changes of endpoints wait for it.
+    services: Option<String>,
+}
+
 /// Report that a program on this node has applied all changes of the event stream up to a revision.
 ///
 /// From then on, requests with `wait` on any node return only when the program has applied the change of the endpoints.
 /// Report at least every 30 s: after 60 s without a report, nothing waits for the program. Each program reports under its
 /// own `name`. It has to watch all topics without a filter, or it misses revisions.
-#[cfg_attr(test, utoipa::path(put, path = "/v1/self/applied", params(AppliedQuery), request_body = AppliedReport,
+#[cfg_attr(test, utoipa::path(put, path = "/v1/self/applied", params(ReportQuery), request_body = AppliedReport,
     responses((status = 200, description = "Requests that wait for this revision return.", body = AppliedReport), openapi::OfApplied)))]
 async fn report_applied(
     State(daemon): App,
     _: MayWrite,
-    Params(AppliedQuery { services_agent }): Params<AppliedQuery>,
+    Params(ReportQuery { services_agent, services }): Params<ReportQuery>,
     Body(request): Body<AppliedReport>,
 ) -> Answer<AppliedReport> {
     let core = &daemon.member()?.core;
@@ -104,7 +114,8 @@ async fn report_applied(
         let what = format!("revision {revision}: this node has made no such change yet; the last one is {present}");
         return Err(ProblemKind::BadRequest.problem(what));
     }
-    daemon.appliers.report(core, request.name.clone().unwrap_or_default(), services_agent, request.revision).await?;
+    let name = request.name.clone().unwrap_or_default();
+    daemon.appliers.report(core, name, services_agent, request.revision, services.as_deref()).await?;
     Ok(Json(request))
 }
 

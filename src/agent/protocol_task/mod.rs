@@ -30,6 +30,7 @@ use std::time::Instant;
 
 use gossipd_core::driver::{Action, Driver, Outgoing, Requesters};
 use gossipd_core::node::RpcError;
+use gossipd_core::node::{Node, Write};
 use gossipd_core::record::ClusterId;
 use gossipd_core::record::spec::SpecEntry;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -78,6 +79,10 @@ pub(super) struct TaskEnv {
     pub event_log: Arc<EventLog>,
     /// Receives the spec entry that removes this node from the cluster.
     pub removed: mpsc::Sender<Arc<SpecEntry>>,
+    /// Writes that come before the first reader or member is served.
+    pub first_writes: Vec<Write>,
+    /// Makes the writes that go to the disk when the task ends. No reader or member gets them from this process.
+    pub last_writes: fn(&Node) -> Vec<Write>,
 }
 
 /// Starts the task. `is_forming`: see [`CoreProgress::is_forming`]. The task ends when `stop` becomes true or its sender is dropped.
@@ -145,6 +150,8 @@ struct Task {
     rights: watch::Sender<()>,
     timer_deferral: TimerDeferral,
     removed: mpsc::Sender<Arc<SpecEntry>>,
+    first_writes: Vec<Write>,
+    last_writes: fn(&Node) -> Vec<Write>,
 }
 
 impl Task {
@@ -156,7 +163,7 @@ impl Task {
         progress: watch::Sender<CoreProgress>,
         untrusted: Untrusted,
     ) -> Self {
-        let TaskEnv { cluster, clock, udp, tls, state, event_log, removed } = env;
+        let TaskEnv { cluster, clock, udp, tls, state, event_log, removed, first_writes, last_writes } = env;
         let rights = watch::Sender::new(());
         let revocations = Revocations { configs: tls, rights: rights.subscribe() };
         Self {
@@ -174,14 +181,26 @@ impl Task {
             sender,
             progress,
             removed,
+            first_writes,
+            last_writes,
         }
     }
 
     /// Puts the attachment to the network `host` in force before the first input, so that programs can write endpoints at once.
     async fn finish_start(&mut self) {
+        let writes = std::mem::take(&mut self.first_writes);
+        self.write_unasked(writes);
         self.flush();
         self.await_batch().await;
         self.flush();
+    }
+
+    fn write_unasked(&mut self, writes: Vec<Write>) {
+        for write in writes {
+            if let Err(error) = self.driver.node_mut().handle_write(self.clock.now(), write) {
+                tracing::warn!(%error, "an endpoint keeps its stored state");
+            }
+        }
     }
 
     /// Waits until the disk has ended the batch that it has, if any.
@@ -195,6 +214,8 @@ impl Task {
     /// Writes what still waits, before the task ends.
     async fn close(mut self) {
         self.await_batch().await;
+        let writes = (self.last_writes)(self.driver.node());
+        self.write_unasked(writes);
         let Self { driver, mut disk, clock, .. } = self;
         if let Some(batch) = driver.into_last_batch(clock.now()) {
             disk.store(batch);

@@ -6,8 +6,9 @@ use std::io::Read as _;
 use std::path::Path;
 
 use gossipd_client::api::{CHECK_HOST_LABEL, CheckSettings, EndpointSpec, FILE_LABEL, Port, TrafficSettings};
-use gossipd_core::record::network::{HOST_NETWORK, Protocol};
+use gossipd_core::record::network::{Cidr, HOST_NETWORK, Protocol};
 use gossipd_core::record::{self, mistyped_in_line};
+use gossipd_core::reserved::NO_CHECK;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -55,6 +56,8 @@ pub(super) struct Registration {
     pub(super) line: usize,
     pub(super) network: String,
     pub(super) spec: EndpointSpec,
+    /// The daemon watches its port, unless it has a check.
+    pub(super) is_watched: bool,
     /// The file names the task.
     has_task: bool,
 }
@@ -117,7 +120,8 @@ impl Entry {
             fall: self.check_fall,
             rise: self.check_rise,
         };
-        match check {
+        let is_watched = check.is_none();
+        match check.filter(|check| check != NO_CHECK) {
             Some(url) => labels.extend(settings.labels(url)),
             None if settings == CheckSettings::default() && self.check_host.is_none() => {}
             None => return Err(format!("service {name:?} has settings of a check, but no check")),
@@ -126,11 +130,11 @@ impl Entry {
         let Self { prefer, prefer_min, weight, tags, .. } = self;
         labels.extend(TrafficSettings { prefer, prefer_min, weight, tags }.labels());
         labels.insert(FILE_LABEL.to_owned(), file.to_owned());
-        let addresses = address.into_iter().collect();
+        let addresses = address.as_deref().map(Cidr::with_prefix).into_iter().collect();
         let of_service = EndpointSpec::of_service(name, task, vec![Port::of_machine(protocol, port)]);
         let spec = EndpointSpec { addresses, labels, ..of_service };
         let network = network.unwrap_or_else(|| HOST_NETWORK.to_owned());
-        Ok(Registration { file: file.to_owned(), line, network, spec, has_task })
+        Ok(Registration { file: file.to_owned(), line, network, spec, is_watched, has_task })
     }
 }
 

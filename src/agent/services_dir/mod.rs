@@ -100,6 +100,9 @@ async fn load(daemon: &Daemon, membership: &Membership, has_vanished: bool) -> V
     }
     let (services, refused) = files::name_tasks(services);
     refused.iter().for_each(|(service, error)| fail(&service.file, &format!("{}: {error}", service.line)));
+    let entries =
+        services.iter().map(|service| ((service.file.clone(), service.spec.task.clone()), service.is_watched));
+    membership.ports.set_files(entries.collect());
     let mut by_network: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for service in services {
         by_network.entry(service.network.clone()).or_default().push(service);

@@ -7,6 +7,7 @@
 pub(super) mod backup;
 pub(super) mod database;
 pub(super) mod files;
+pub(super) mod listened;
 pub(super) mod outages;
 pub(super) mod shared;
 pub(super) mod state_dir;

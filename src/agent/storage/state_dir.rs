@@ -8,6 +8,7 @@
 //! contacts.json  addresses of other members, and the members as they were last known
 //! metadata.json  metadata that local programs attach to this node
 //! outages.json   services that are down or gone (see `outages`); not in backups
+//! ports.json     registered ports on which a server has listened (see `listened`); not in backups
 //! store.redb     spec entries, and this node's own endpoints (see `database`)
 //! history/       what this node has seen (see `history::files`); not in backups, and it stays after a leave
 //! services.tar   only after a restore: the secrets and large configs of the backup, until the services agent has stored them
@@ -50,6 +51,7 @@ use zeroize::Zeroizing;
 use super::backup;
 use super::database::Database;
 use super::files::{StateError, lock_file, open_no_link};
+use super::listened::Listened;
 use super::outages::Outages;
 use crate::agent::metrics;
 use crate::agent::net::addresses::InterfaceAddr;
@@ -60,6 +62,7 @@ const CONTACTS_FILE: &str = "contacts.json";
 const APPLIER_FILE: &str = "applier";
 const METADATA_FILE: &str = "metadata.json";
 const OUTAGES_FILE: &str = "outages.json";
+const PORTS_FILE: &str = "ports.json";
 const LOCK_FILE: &str = "lock";
 /// The files of a backup, without the database.
 const FILES: [&str; 5] = [NODE_FILE, CLUSTER_FILE, CONTACTS_FILE, METADATA_FILE, APPLIER_FILE];
@@ -212,6 +215,12 @@ struct OutagesFile {
     node: NodeId,
     #[serde(flatten)]
     outages: Outages,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct PortsFile {
+    format: u32,
+    listened: Vec<Listened>,
 }
 
 /// The options of `init` or `join`, as typed. Frozen: see the module's header.
@@ -702,6 +711,7 @@ impl StateDir {
         self.has_contacts = false;
         // A leftover has another node id than the next membership.
         let _ = remove(&self.path.join(OUTAGES_FILE));
+        let _ = remove(&self.path.join(PORTS_FILE));
         // Leftovers do no harm: in another cluster their signatures are not valid.
         if let Err(error) = self.database.clear() {
             tracing::warn!(%error, "spec entries of the former cluster are still on the disk");
@@ -750,6 +760,26 @@ impl StateDir {
     /// [`StateError`]; the old content stays.
     pub(crate) fn save_outages(&mut self, outages: Outages) -> Result<(), StateError> {
         write(&self.path, OUTAGES_FILE, &OutagesFile { format: FORMAT, node: self.node.id, outages })
+    }
+
+    /// Reads the registered ports on which a server has listened. A damaged file is logged and counts as empty.
+    pub(crate) fn listened(&self) -> Vec<Listened> {
+        match read::<PortsFile>(&self.path.join(PORTS_FILE)) {
+            Ok(file) => file.map(|file| file.listened).unwrap_or_default(),
+            Err(error) => {
+                let error = error.with_remedy("no action is needed, as the next server that listens replaces the file");
+                tracing::warn!(%error, "a registered port is watched only once a server listens again");
+                Vec::new()
+            }
+        }
+    }
+
+    /// Stores the registered ports on which a server has listened.
+    ///
+    /// # Errors
+    /// [`StateError`]; the old content stays.
+    pub(crate) fn save_listened(&mut self, listened: Vec<Listened>) -> Result<(), StateError> {
+        write(&self.path, PORTS_FILE, &PortsFile { format: FORMAT, listened })
     }
 
     /// The names of the programs that report which changes they have applied, without the services agent. The empty name stands for programs without a name.

@@ -19,6 +19,7 @@ use gossipd_core::node::{Instant, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
+use gossipd_core::traffic::is_start_failure;
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::gone::Gone;
@@ -181,7 +182,7 @@ fn is_exempt(endpoint: &Endpoint) -> bool {
 }
 
 fn is_monitored(endpoint: &Endpoint) -> bool {
-    !is_task(endpoint) && !is_exempt(endpoint)
+    gossipd_core::reserved::is_monitored(&endpoint.labels)
 }
 
 /// The state, if the endpoint could take traffic at all.
@@ -222,7 +223,7 @@ impl Services {
         let before = old.and_then(|old| self.remove(name, old));
         let Some(new) = new else { return };
 
-        let has_failed = new.labels.contains_key(CHECK_FAILURE_LABEL);
+        let has_failed = new.labels.get(CHECK_FAILURE_LABEL).is_some_and(|why| !is_start_failure(why));
         let onset = match old {
             Some(old) if has_failed && old.state == EndpointState::Enabled && !was_down => Onset::Failure,
             None if has_failed => Onset::Unseen,

@@ -9,6 +9,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
+use gossipd_core::reserved::{MARK_LABEL, NOTE_LABEL};
 use gossipd_core::traffic::{Announced, Observed, Offer};
 use serde::{Deserialize, Serialize};
 
@@ -342,13 +343,19 @@ impl Endpoint {
         self.addresses.iter().filter_map(|text| text.parse().ok())
     }
 
+    /// Whether gossipd only keeps a record of maintenance in this endpoint. It is disabled, and has no service.
+    pub fn is_bookkeeping(&self) -> bool {
+        self.labels.contains_key(NOTE_LABEL) || self.labels.contains_key(MARK_LABEL)
+    }
+
     /// Whether the endpoint is usable, or the last resort of its service. `None`: it is neither. `owner` is its node.
     pub fn offer(&self, owner: &super::Member) -> Option<Offer> {
-        if self.state != EndpointState::Enabled || self.addresses.is_empty() || self.owner_down_since.is_some() {
+        let best = Offer::of_endpoint(self.state, &self.labels)?;
+        if self.addresses.is_empty() || self.owner_down_since.is_some() {
             return None;
         }
         let announced = Announced::of(owner.is_shutting_down(), owner.maintenance_s.is_some(), owner.cannot_store());
-        Observed { announced, ..Observed::new(owner.status, owner.availability) }.offer()
+        Observed { announced, ..Observed::new(owner.status, owner.availability) }.offer().map(|offer| offer.max(best))
     }
 }
 
@@ -391,7 +398,7 @@ pub struct EndpointFilter {
     pub usable: bool,
     /// Of these, only those that take the traffic of this node: the nearest ones, if the service prefers them.
     pub near: bool,
-    /// As `usable`, but a service without a usable endpoint has the enabled endpoints of suspect nodes, as in DNS.
+    /// As `usable`, but a service without a usable endpoint has its last resort, as in DNS.
     pub last_resort: bool,
 }
 

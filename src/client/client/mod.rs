@@ -197,6 +197,20 @@ impl Client {
         self.send(Method::GET, &target, None, self.limits.request + wait).await?.json(&target)
     }
 
+    /// The same as [`Client::wait_applied`], but of the programs that follow only some services, only those with this service count. With
+    /// an empty name, none of them counts.
+    ///
+    /// # Errors
+    /// As [`Client::wait_applied`].
+    pub async fn wait_applied_for(
+        &self,
+        service: &str,
+        wait: Duration,
+    ) -> Result<crate::api::EndpointAcks, ClientError> {
+        let target = format!("/v1/applied?wait={}&service={}", milliseconds(wait), percent_encode(service));
+        self.send(Method::GET, &target, None, self.limits.request + wait).await?.json(&target)
+    }
+
     /// Removes a node from the cluster permanently. `wait` is as in [`Client::update_member`].
     ///
     /// # Errors
@@ -241,6 +255,22 @@ impl Client {
     pub async fn report_applied(&self, name: &str, revision: Option<u64>) -> Result<AppliedReport, ClientError> {
         let report = AppliedReport { revision, name: Some(name.to_owned()) };
         self.send_json(Method::PUT, "/v1/self/applied", &report, self.limits.request).await
+    }
+
+    /// The same for a program that holds up only the changes of some services. `services` are their names with commas between them, or
+    /// `*` for all services.
+    ///
+    /// # Errors
+    /// As [`Client::report_applied`].
+    pub async fn report_applied_for(
+        &self,
+        name: &str,
+        services: &str,
+        revision: u64,
+    ) -> Result<AppliedReport, ClientError> {
+        let target = format!("/v1/self/applied?services={}", percent_encode(services));
+        let report = AppliedReport { revision: Some(revision), name: Some(name.to_owned()) };
+        self.send_json(Method::PUT, &target, &report, self.limits.request).await
     }
 
     /// The same for the services agent of this node. All nodes list the number of its rules ([`Member::services_agent`]), until

@@ -265,6 +265,9 @@ pub enum Command {
     /// [`APPLIED_REPORT_TTL`](super::APPLIED_REPORT_TTL) after its last report, this node acknowledges only
     /// versions of endpoint tables that the program has applied.
     Applied(Option<u64>),
+    /// The same for the programs that follow only some services, with the lowest revision of each service. These reports do not expire.
+    /// They count for this node's own questions from the next [`Command::Applied`].
+    AppliedOfServices(BTreeMap<super::ServiceTag, u64>),
     /// Announce the number of the rules by which the services agent of this node plans; `None`: it has none.
     ServicesAgent(Option<u16>),
     /// Replace the key-value pairs that local programs attach to this node. Ignored if a limit is exceeded.

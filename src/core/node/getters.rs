@@ -17,7 +17,7 @@ use super::spec::Superseded;
 use super::spec::ca_rotation::Authorities;
 use super::spec::store::SPECS_MAX;
 use super::time::{Instant, Now};
-use crate::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
+use crate::record::network::{Endpoint, EndpointId, NetworkId};
 use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey};
 use crate::record::{NodeId, Role, Status};
 use crate::traffic::{Announced, Observed, Offer};
@@ -401,17 +401,15 @@ impl Node {
 
     /// Whether an endpoint of this owner is usable, or the last resort of its service.
     pub fn offer(&self, owner: NodeId, endpoint: &Endpoint) -> Option<Offer> {
-        if endpoint.state != EndpointState::Enabled
-            || endpoint.addresses.is_empty()
-            || self.owner_down_since_ms(owner).is_some()
-        {
+        let best = Offer::of_endpoint(endpoint.state, &endpoint.labels)?;
+        if endpoint.addresses.is_empty() || self.owner_down_since_ms(owner).is_some() {
             return None;
         }
         let owner = self.member(owner)?;
         let announced = owner.meta.as_ref().map_or(Announced::Nothing, |meta| {
             Announced::of(*meta.shuts_down, meta.maintenance_s > 0, *meta.cannot_store)
         });
-        Observed { announced, ..Observed::new(owner.status, owner.availability()) }.offer()
+        Observed { announced, ..Observed::new(owner.status, owner.availability()) }.offer().map(|offer| offer.max(best))
     }
 
     /// The deltas that were passed to the caller with changes that are in force already, such as those of this node's start, and that are

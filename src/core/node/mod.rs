@@ -84,6 +84,7 @@ pub use self::config::{Config, DATAGRAM_BYTES_CEILING, DATAGRAM_BYTES_FLOOR};
 use self::context::{Context, RpcPurpose};
 pub use self::counters::{PacketKind, Stats, Traffic};
 use self::endpoints::Endpoints;
+pub use self::endpoints::applied::ServiceTag;
 pub use self::endpoints::lag::MissingTables;
 pub use self::endpoints::persisted::PersistedTables;
 use self::endpoints::store::WriteError;
@@ -601,6 +602,7 @@ impl Node {
                 members.update_details(parts.core, now, |details| details.leader_term = term);
             }
             Command::Applied(revision) => acks.applied_reported(parts, members.list(), now, revision),
+            Command::AppliedOfServices(revisions) => parts.endpoints.report_applied_services(revisions),
             Command::ServicesAgent(number) if Since(number) != members.meta().services_agent => {
                 members.update_own_meta(parts.core, now, |meta| meta.services_agent = Since(number));
             }

@@ -248,6 +248,11 @@ impl Cidr {
         Self { addr, prefix: if addr.is_ipv4() { 32 } else { 128 } }
     }
 
+    /// Gives a plain address, such as `10.0.0.5`, the prefix length of one machine. Any other text stays as it is.
+    pub fn with_prefix(text: &str) -> String {
+        text.parse().map_or_else(|_| text.to_owned(), |addr| Self::host(addr).to_string())
+    }
+
     /// Whether the network has this address.
     pub fn contains(self, addr: IpAddr) -> bool {
         let bits = |addr: IpAddr| match addr {

@@ -10,12 +10,14 @@
 //! | `calls` | the requests on the socket of a services agent, and their answers |
 //! | `reports` | the kinds of problems that the services agent reports |
 //! | `links` | the network devices of the services agent |
+//! | `maintenance` | how an endpoint was registered; the notes and marks of endpoints that are out for maintenance |
 //! | `times` | the time for a reboot |
 //! | `features` | which members know a feature |
 
 mod calls;
 mod features;
 mod links;
+mod maintenance;
 mod names;
 mod reports;
 mod times;
@@ -24,6 +26,9 @@ mod values;
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
 pub use self::features::{Feature, Programs};
 pub use self::links::{AGENT_LINKS, BRIDGE_LINK, CLIENTS_LINK, SECURE_LINK, TUNNEL_LINK};
+pub use self::maintenance::{
+    Mark, NO_CHECK, Note, NoteReason, Registered, WATCH_PORT, is_held, is_monitored, is_registered,
+};
 pub use self::names::*;
 pub use self::reports::ReportKind;
 pub use self::times::REBOOT_TIME;

@@ -107,6 +107,14 @@ names! {
     /// Beginning of a label of a [`VOLUMES_TASK_PREFIX`] endpoint. The id of a node follows. The warning for that node is outdated: an agent
     /// on a down node cannot remove its [`REMOVAL_LABEL_PREFIX`] label itself.
     NO_REMOVAL_WARNING_LABEL_PREFIX = "gossipd.no-removal-warning.", Label, Agent, 10;
+    /// Label of an endpoint of `gossipctl endpoint add`: see [`Registered`](super::Registered).
+    REGISTERED_LABEL = "gossipd.registered", Label, Program, 11;
+    /// Label of an endpoint without a check, with the value `port`: the daemon watches whether a server listens on its TCP ports.
+    WATCH_LABEL = "gossipd.watch", Label, Program, 11;
+    /// Label of a [`NOTE_TASK_PREFIX`] endpoint: a [`Note`](super::Note).
+    NOTE_LABEL = "gossipd.maintenance", Label, Daemon, 11;
+    /// Label of a [`MARK_TASK_PREFIX`] endpoint: a [`Mark`](super::Mark).
+    MARK_LABEL = "gossipd.turn", Label, Program, 11;
     /// Label of an unhealthy endpoint: why its health check fails. The endpoint's node writes it.
     CHECK_FAILURE_LABEL = "gossipd.check.failure", Label, Daemon, 3;
     /// Label with the file in the services directory that defines the endpoint. Set by the daemon.
@@ -155,6 +163,10 @@ names! {
     ANSWER_TASK_PREFIX = "answer.", Task, Program, 4;
     /// Beginning of the task of the disabled endpoint that `gossipctl notify` leases. The name of the notifier follows.
     NOTIFY_TASK_PREFIX = "notify.", Task, Program, 9;
+    /// Beginning of the task of a disabled endpoint that says that another endpoint is out for maintenance.
+    NOTE_TASK_PREFIX = "gossipd-maintenance.", Task, Daemon, 11;
+    /// Beginning of the task of the disabled endpoint that a command leases while it takes its turn.
+    MARK_TASK_PREFIX = "gossipd-turn.", Task, Program, 11;
     /// The specs of services.
     SERVICES = "services/", Register, Agent, 1;
     /// The specs of overlay networks.

@@ -38,7 +38,7 @@
 //! [`Command::DeltaStoreFailed`]: super::Command::DeltaStoreFailed
 
 mod anti_entropy;
-mod applied;
+pub(in crate::node) mod applied;
 mod arrivals;
 mod audience;
 mod draft;
@@ -57,7 +57,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::anti_entropy::AntiEntropy;
-use self::applied::AppliedChanges;
+use self::applied::{AppliedChanges, ServiceTag};
 use self::arrivals::Arrivals;
 use self::audience::{Audience, Rings};
 use self::draft::Draft;
@@ -126,8 +126,13 @@ impl Endpoints {
         self.applied.report(revision);
     }
 
+    /// The same for the programs that follow only some services.
+    pub(super) fn report_applied_services(&mut self, revisions: BTreeMap<ServiceTag, u64>) {
+        self.applied.report_services(revisions);
+    }
+
     /// Whether a program on this node reports what it has applied.
-    pub(super) const fn is_applied_reported(&self) -> bool {
+    pub(super) fn is_applied_reported(&self) -> bool {
         self.applied.is_reported()
     }
 
@@ -551,12 +556,14 @@ impl Endpoints {
         let Outcome { changes, deltas, is_behind: _, contested } = outcome;
         let owners = changes.iter().map(RecordChange::owner).chain(deltas.iter().map(|delta| delta.owner));
         let returning: BTreeSet<_> = owners.filter(|owner| core.returns.contains_key(owner)).collect();
+        let followed = self.applied.followed_in(&changes);
         self.listeners.records_changed(core, &self.store, members, now, cause, (changes, contested));
         for owner in returning {
             if returns::tables_changed(core, &self.store, members, owner) {
                 self.listeners.update_conflicts_of(core, &self.store, members, now, owner);
             }
         }
+        self.applied.changed(followed, &deltas, core.revision);
         for delta in deltas {
             let table = TableId::of(&delta);
             if table.scope == Scope::Attachments {

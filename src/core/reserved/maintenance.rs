@@ -1,0 +1,108 @@
+//! What `gossipctl` and the daemon store in endpoints so that maintenance is safe: how an endpoint was registered, notes, and marks.
+//!
+//! A note and a mark are disabled endpoints without a service, in the network `host`. So they change no traffic, and nodes of all
+//! versions forward them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::names::{FILE_LABEL, MONITOR_LABEL, NOTE_TASK_PREFIX, REGISTERED_LABEL, TASK_LABEL};
+use crate::record::NodeId;
+use crate::record::network::{EndpointId, NetworkId};
+
+type Labels = BTreeMap<String, String>;
+
+/// The value of `--check` and of the key `check` that turns the watch of a port off. It is never stored.
+pub const NO_CHECK: &str = "none";
+/// The value of [`WATCH_LABEL`](super::WATCH_LABEL).
+pub const WATCH_PORT: &str = "port";
+
+/// How `gossipctl endpoint add` has registered an endpoint: the value of [`REGISTERED_LABEL`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Registered {
+    /// It stays until it is removed.
+    Stored,
+    /// It exists while the command after `--` runs.
+    Command,
+    /// It exists while `gossipctl` runs its `--check-command`.
+    CheckCommand,
+}
+
+impl Registered {
+    /// The value of the label.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Stored => "stored",
+            Self::Command => "command",
+            Self::CheckCommand => "check-command",
+        }
+    }
+
+    /// `None`: a file or a program has written the endpoint.
+    pub fn of(labels: &Labels) -> Option<Self> {
+        let word = labels.get(REGISTERED_LABEL)?;
+        [Self::Stored, Self::Command, Self::CheckCommand].into_iter().find(|known| known.word() == word)
+    }
+}
+
+/// Whether an endpoint comes from `gossipctl endpoint add` or from the services directory. No scheduler moves it.
+pub fn is_registered(labels: &Labels) -> bool {
+    labels.contains_key(REGISTERED_LABEL) || labels.contains_key(FILE_LABEL)
+}
+
+/// Whether a running `gossipctl endpoint add` holds an endpoint, which therefore vanishes during a restart.
+pub fn is_held(labels: &Labels) -> bool {
+    matches!(Registered::of(labels), Some(Registered::Command | Registered::CheckCommand))
+}
+
+/// Whether the loss of an endpoint counts as an outage of a registered service: it is neither a Docker task nor exempt.
+pub fn is_monitored(labels: &Labels) -> bool {
+    !labels.contains_key(TASK_LABEL) && labels.get(MONITOR_LABEL).is_none_or(|value| value != "false")
+}
+
+/// Why an endpoint is out of use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NoteReason {
+    /// `endpoint disable` has named it.
+    Disable,
+    /// `endpoint disable --all` has disabled it, so `endpoint enable --all` enables it.
+    All,
+    /// Its node is drained, so `node activate` waits for it.
+    Drain,
+}
+
+/// An endpoint that is out for maintenance, and expected back: the value of [`NOTE_LABEL`](super::NOTE_LABEL), as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// Why it is out.
+    pub reason: NoteReason,
+    /// Its service.
+    pub service: String,
+    /// Its task.
+    pub task: Option<String>,
+    /// Its network.
+    pub network: NetworkId,
+    /// Its id.
+    pub id: EndpointId,
+    /// See [`is_held`]. The note stays while such an endpoint is missing.
+    pub is_held: bool,
+}
+
+impl Note {
+    /// The task of the endpoint that carries this note. A later note about the same endpoint replaces it.
+    pub fn own_task(&self) -> String {
+        format!("{NOTE_TASK_PREFIX}{}.{}", self.network, self.id)
+    }
+}
+
+/// What a command is about to take out of use: the value of [`MARK_LABEL`](super::MARK_LABEL), as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Mark {
+    /// All endpoints of these nodes.
+    pub nodes: Vec<NodeId>,
+    /// These endpoints of the node that has the mark.
+    pub endpoints: Vec<EndpointId>,
+}
