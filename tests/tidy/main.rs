@@ -181,8 +181,13 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("symptoms", &["storage", "time"]),
     ("protocol_task", &["convert", "directory", "event_log", "metrics", "mutex", "net", "storage", "symptoms", "time"]),
     ("security", &["metrics", "mutex", "net", "protocol_task", "storage", "time"]),
-    ("membership", &["convert", "event_log", "mutex", "net", "protocol_task", "security"]),
-    ("endpoints", &["convert", "directory", "event_log", "membership", "mutex", "protocol_task"]),
+    ("own_endpoints", &["protocol_task"]),
+    ("port_watch", &["blocking", "mutex", "net", "own_endpoints", "protocol_task", "storage"]),
+    ("membership", &["convert", "event_log", "mutex", "net", "port_watch", "protocol_task", "security"]),
+    (
+        "endpoints",
+        &["convert", "directory", "event_log", "membership", "mutex", "own_endpoints", "port_watch", "protocol_task"],
+    ),
     ("programs", &["membership", "mutex", "net", "protocol_task", "security", "storage"]),
     (
         "member_tasks",
@@ -204,6 +209,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
             "metrics",
             "mutex",
             "net",
+            "port_watch",
             "programs",
             "protocol_task",
             "security",

@@ -17,8 +17,8 @@ use crate::commands::{
     answer, ask, backup, ca, completions, consul, doctor, endpoint, history, init, join, join_token, leave, members,
     metadata, network, node, notify, register, render, status, ui, unlock, update, version, watch,
 };
-use crate::external;
 use crate::output::{Exit, Failure, Outcome};
+use crate::{external, overview};
 
 /// Manage the gossipd daemon on this machine and its cluster
 #[derive(Debug, Parser)]
@@ -58,18 +58,18 @@ enum Command {
     UnlockKey(unlock::UnlockKeyArgs),
     /// List the nodes in the cluster
     Members(members::MembersArgs),
-    /// Manage nodes
+    /// Drain, activate and manage nodes
     #[command(subcommand, disable_help_subcommand = true)]
     Node(node::NodeCommand),
     /// Manage overlay networks
     #[command(subcommand, disable_help_subcommand = true)]
     Network(network::NetworkCommand),
-    /// Manage endpoints
+    /// Register and list services, and take them out of use for a deploy
     #[command(subcommand, disable_help_subcommand = true)]
     Endpoint(endpoint::EndpointCommand),
     /// Show or change the metadata of this node
     Metadata(metadata::MetadataArgs),
-    /// Write a file from a template, again after each change
+    /// Keep a file up to date, such as a proxy's configuration
     Render(render::RenderArgs),
     /// Show the cluster in a web browser
     Ui(ui::UiArgs),
@@ -169,7 +169,10 @@ pub(crate) fn gossipctl() -> ExitCode {
             // Only now: a command that runs should not wait for a search of PATH.
             let command = without_empty_variables(Cli::command());
             let after = external::help(&command) + &Exit::help();
-            print_clap_error(&command.after_help(after).try_get_matches().err().unwrap_or(error))
+            let template = overview::help_template(&command);
+            print_clap_error(
+                &command.after_help(after).help_template(template).try_get_matches().err().unwrap_or(error),
+            )
         }
     }
 }
@@ -199,6 +202,10 @@ fn print_clap_error(error: &clap::Error) -> ExitCode {
     let short = shorten(text.clone());
     // A write error is ignored: with `| head`, the pipe may be closed.
     let _ = if error.use_stderr() && short != text { io::stderr().write_all(short.as_bytes()) } else { error.print() };
+    let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    if let Some(hint) = overview::hint(&words).filter(|_| error.kind() == ErrorKind::InvalidSubcommand) {
+        let _ = writeln!(io::stderr(), "\nHint: {hint}");
+    }
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::from(Exit::Ok.code()),
         _ => ExitCode::from(Exit::Usage.code()),

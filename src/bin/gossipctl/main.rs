@@ -16,6 +16,9 @@
 //! | `question` | the messages between `ask` and `answer` |
 //! | `resolver` | whether this machine resolves the cluster's names |
 //! | `loopback` | whether a registered server listens on loopback only |
+//! | `ufw` | which ports ufw blocks |
+//! | `maintenance` | the turn and the waits of `disable`, `enable`, `drain` and `activate` |
+//! | `overview` | the groups of `--help`, and hints for guessed commands |
 //! | `shell`, `processes` | commands of users with a time limit; what `/proc` tells |
 //! | `template` | templates of `render` |
 //!
@@ -37,9 +40,11 @@ mod filter;
 mod findings;
 mod follow;
 mod loopback;
+mod maintenance;
 mod names;
 mod options;
 mod output;
+mod overview;
 mod processes;
 mod question;
 mod resolver;
@@ -49,6 +54,7 @@ mod shell;
 mod template;
 #[cfg(test)]
 mod testing;
+mod ufw;
 
 fn main() -> std::process::ExitCode {
     cli::gossipctl()

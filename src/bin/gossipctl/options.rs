@@ -217,9 +217,9 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Checks an address with prefix length, such as `10.0.9.5/24`.
+/// Checks an address, such as `10.0.9.5` or `10.0.9.5/24`. Returns it with a prefix length.
 pub(crate) fn address(text: &str) -> Result<String, String> {
-    text.parse::<Cidr>().map(|_| text.to_owned()).map_err(|error| error.to_string())
+    Cidr::with_prefix(text).parse::<Cidr>().map(|cidr| cidr.to_string()).map_err(|error| error.to_string())
 }
 
 /// Parses a published port, such as `8080:80/tcp,mode=host`.

@@ -15,9 +15,12 @@ pub(crate) fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
     status.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
 }
 
+pub(crate) fn all() -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
+}
+
 pub(crate) fn children(parent: Pid) -> BTreeSet<Pid> {
     let parent = parent.to_string();
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw);
-    ids.filter(|id| field(&read(*id, "status"), "PPid") == Some(&parent)).collect()
+    all().filter(|id| field(&read(*id, "status"), "PPid") == Some(&parent)).collect()
 }

@@ -23,7 +23,7 @@ pub(crate) fn in_state(report: &ServicesStatus, state: RegisteredState) -> impl 
     report.registered.iter().flatten().filter(move |service| service.state == state)
 }
 
-/// A row, or a service that waits, is not back or is gone.
+/// A row, or a service that waits, is disabled, is not back or is gone.
 struct Listed<'a> {
     state: &'static str,
     name: &'a str,
@@ -47,6 +47,10 @@ fn listed(report: &ServicesStatus) -> Vec<Listed<'_>> {
             let remedy = printable(&waiting.remedy);
             all.push(Listed { state: "waiting", name: &service.name, what: &waiting.what, remedy });
         }
+    }
+    for service in in_state(report, RegisteredState::Disabled) {
+        let remedy = format!("run 'gossipctl endpoint enable --service {}' on its nodes", printable(&service.name));
+        all.push(Listed { state: "disabled", name: &service.name, what: "all its endpoints are disabled", remedy });
     }
     for (state, ended) in [("not back", &report.not_back), ("gone", &report.gone)] {
         for GoneService { name, what, remedy, .. } in ended {

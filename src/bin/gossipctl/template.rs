@@ -41,6 +41,7 @@ pub(crate) struct Template {
     environment: Environment<'static>,
     name: String,
     last_resort: LastResort,
+    has_services: bool,
     selectors: Selectors,
 }
 
@@ -89,7 +90,12 @@ impl Template {
         environment.add_template_owned(name.to_owned(), conditions::rewrite(text, &tree)).map_err(parsed)?;
         // Any other template would send the traffic of the whole service to a suspect.
         let last_resort = if text.contains(TAGS_LABEL) { LastResort::PerTag } else { LastResort::PerService };
-        Ok(Self { environment, name: name.to_owned(), last_resort, selectors })
+        Ok(Self { environment, name: name.to_owned(), last_resort, has_services: text.contains("services"), selectors })
+    }
+
+    /// Whether a change of a service may change the text.
+    pub(crate) const fn has_services(&self) -> bool {
+        self.has_services
     }
 
     pub(crate) const fn last_resort(&self) -> LastResort {

@@ -4,10 +4,9 @@
 //! - whether `gossipctl` and the daemon have the same version;
 //! - whether programs of this machine resolve the cluster's names;
 //! - whether a registered server of this machine listens on loopback only;
-//! - whether ufw on this machine allows the gossip port. Only root can read its rules.
+//! - whether ufw on this machine allows the gossip port, and the ports of registered services. Only root can read its rules.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -15,23 +14,21 @@ use clap::{Args, ValueEnum};
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::{milliseconds, or_dash, printable, table};
 use gossipd_core::reserved::TASK_LABEL;
-use tokio::process::Command;
 
-use crate::api::{Diagnosis, EndpointFilter, Finding, FindingCode, HostCheck, PathStatus, PeerCheck, Severity};
+use crate::api::{Diagnosis, Endpoint, Finding, FindingCode, HostCheck, PathStatus, PeerCheck, Severity};
 use crate::client::Client;
 use crate::complete;
 use crate::findings;
 use crate::loopback::{self, Listens};
+use crate::maintenance::notes::endpoints_on;
 use crate::options::wait;
 use crate::output::{Failure, Outcome, json};
+use crate::record::network::EndpointState;
 use crate::resolver;
+use crate::ufw::{self, Packet};
 
-/// Timeout of `ufw status`.
-const UFW_DEADLINE: Duration = Duration::from_secs(10);
 /// Time for all registered servers. Only a firewall that drops packets makes them take long.
 const SERVERS_DEADLINE: Duration = Duration::from_secs(5);
-/// Directories to search for ufw in addition to `PATH`, which may lack the `sbin` directories.
-const UFW_PATH: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 /// Columns of the table of hosts that are not members.
 const HOST_COLUMNS: [&str; 5] = ["HOST", "ADDRESS", "TCP", "UDP", "ANSWERED BY"];
 /// Columns of the table of members.
@@ -81,11 +78,14 @@ pub(crate) async fn run(socket: &Path, args: DoctorArgs) -> Result<Outcome, Fail
     let DoctorArgs { format, timeout, nodes } = args;
     let client = Client::connect(socket).await?;
     let mut diagnosis = client.doctor(&nodes, timeout).await?;
-    if let Some(status) = ufw_status().await {
+    if let Some(status) = ufw::status().await {
         diagnosis.findings.extend(firewall_finding(&diagnosis, &status));
     }
     if nodes.is_empty() {
-        let _ = tokio::time::timeout(SERVERS_DEADLINE, probe_servers(&client, &mut diagnosis.findings)).await;
+        // A node in no cluster has no list.
+        let own = endpoints_on(&client, "self").await.unwrap_or_default();
+        diagnosis.findings.extend(ufw::blocked_services(&own).await);
+        let _ = tokio::time::timeout(SERVERS_DEADLINE, probe_servers(&own, &mut diagnosis.findings)).await;
     }
     diagnosis.findings.sort_by(|a, b| b.severity.cmp(&a.severity).then(a.code.cmp(&b.code)));
     let out = match format {
@@ -106,33 +106,13 @@ async fn names(client: &Client, diagnosis: &Diagnosis) -> Option<String> {
 }
 
 /// Adds a finding for each enabled endpoint of this node whose server listens on loopback only.
-async fn probe_servers(client: &Client, findings: &mut Vec<Finding>) {
-    let filter = EndpointFilter {
-        node: Some("self".to_owned()),
-        state: Some("enabled".to_owned()),
-        ..EndpointFilter::default()
-    };
-    // A node in no cluster has no list.
-    let endpoints = client.endpoints(&filter).await.map(|listed| listed.endpoints).unwrap_or_default();
-    for endpoint in endpoints.iter().filter(|endpoint| !endpoint.labels.contains_key(TASK_LABEL)) {
+async fn probe_servers(own: &[Endpoint], findings: &mut Vec<Finding>) {
+    let enabled = own.iter().filter(|endpoint| endpoint.state == EndpointState::Enabled);
+    for endpoint in enabled.filter(|endpoint| !endpoint.labels.contains_key(TASK_LABEL)) {
         if let Listens::OnLoopbackOnly(finding) = loopback::probe(endpoint).await {
             findings.push(finding);
         }
     }
-}
-
-/// Output of `ufw status verbose`. `None` if ufw is not installed, or the user is not root.
-async fn ufw_status() -> Option<String> {
-    let path = std::env::var("PATH").map_or_else(|_| UFW_PATH.to_owned(), |path| format!("{path}:{UFW_PATH}"));
-    let command = Command::new("ufw")
-        .args(["status", "verbose"])
-        .env("LC_ALL", "C")
-        .env("PATH", path)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output();
-    let output = tokio::time::timeout(UFW_DEADLINE, command).await.ok()?.ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Finding if ufw blocks the gossip port on the advertised interface.
@@ -141,7 +121,7 @@ fn firewall_finding(diagnosis: &Diagnosis, status: &str) -> Option<Finding> {
     let interface = diagnosis.node.interface.as_deref().filter(|_| !address.is_loopback())?;
     let blocked: Vec<_> = ["udp", "tcp"]
         .into_iter()
-        .filter(|protocol| !ufw_allows(status, Packet { port, protocol, interface, is_v6: address.is_ipv6() }))
+        .filter(|protocol| !ufw::allows(status, Packet { port, protocol, interface, is_v6: address.is_ipv6() }))
         .map(|protocol| format!("{port}/{protocol}"))
         .collect();
     let ports = blocked.join(" and ");
@@ -151,64 +131,6 @@ fn firewall_finding(diagnosis: &Diagnosis, status: &str) -> Option<Finding> {
         node: None,
         what: format!("ufw blocks {ports} on {interface}"),
         remedy: format!("open {ports} on this machine: ufw allow in on {interface} to any port {port}"),
-    })
-}
-
-/// An incoming packet to the gossip port.
-#[derive(Debug, Clone, Copy)]
-struct Packet<'a> {
-    port: u16,
-    protocol: &'a str,
-    interface: &'a str,
-    is_v6: bool,
-}
-
-/// Whether ufw allows the packet, according to `ufw status verbose`: the first matching rule applies, else the default
-/// policy.
-fn ufw_allows(status: &str, packet: Packet<'_>) -> bool {
-    if !status.lines().any(|line| line.trim() == "Status: active") {
-        return true;
-    }
-    for line in status.lines() {
-        let Some((to, action, from)) = parse_rule(line) else { continue };
-        let is_v6 = to.contains("(v6)") || from.contains("(v6)");
-        if is_v6 != packet.is_v6 || !rule_matches(to, packet) {
-            continue;
-        }
-        match action {
-            "ALLOW" | "LIMIT" => return true,
-            // The rule blocks some sources only. Later rules may allow the others.
-            _ if !from.trim_start().starts_with("Anywhere") => {}
-            _ => return false,
-        }
-    }
-    !["deny (incoming)", "reject (incoming)"].iter().any(|policy| status.contains(policy))
-}
-
-/// The three columns of a rule for incoming packets: target, action, source.
-fn parse_rule(line: &str) -> Option<(&str, &str, &str)> {
-    ["ALLOW", "LIMIT", "DENY", "REJECT"].into_iter().find_map(|action| {
-        let (to, rest) = line.split_once(&format!(" {action} "))?;
-        let from = rest.trim_start();
-        (!from.starts_with("OUT") && !from.starts_with("FWD"))
-            .then(|| (to, action, from.strip_prefix("IN").unwrap_or(from)))
-    })
-}
-
-/// Whether the first column of a rule matches the packet.
-fn rule_matches(to: &str, Packet { port, protocol, interface, .. }: Packet<'_>) -> bool {
-    let (to, on) = to.split_once(" on ").map_or((to, None), |(to, on)| (to, Some(on.trim())));
-    if on.is_some_and(|on| on.split_whitespace().next() != Some(interface)) {
-        return false;
-    }
-    to.split_whitespace().any(|word| {
-        let (ports, of) = word.split_once('/').map_or((word, None), |(ports, of)| (ports, Some(of)));
-        let port_matches = ports == "Anywhere"
-            || ports.split(',').any(|range| {
-                let (low, high) = range.split_once(':').unwrap_or((range, range));
-                matches!((low.parse::<u16>(), high.parse::<u16>()), (Ok(low), Ok(high)) if (low..=high).contains(&port))
-            });
-        port_matches && of.is_none_or(|of| of == protocol)
     })
 }
 
@@ -287,64 +209,7 @@ fn path_status(status: PathStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const OPEN: &str = "\
-Status: active
-Logging: on (low)
-Default: deny (incoming), allow (outgoing), allow (routed)
-New profiles: skip
-
-To                         Action      From
---                         ------      ----
-22                         LIMIT IN    Anywhere
-7946/tcp (gossipd) on eth1 ALLOW IN    Anywhere
-7946/udp (gossipd) on eth1 ALLOW IN    Anywhere
-22 (v6)                    LIMIT IN    Anywhere (v6)
-7946/tcp (gossipd (v6)) on eth1 ALLOW IN    Anywhere (v6)
-";
-
-    fn with_rules(rules: &str) -> String {
-        format!(
-            "Status: active\nDefault: deny (incoming), allow (outgoing)\n\nTo Action From\n-- ------ ----\n{rules}\n"
-        )
-    }
-
-    fn udp(interface: &str) -> Packet<'_> {
-        Packet { port: 7946, protocol: "udp", interface, is_v6: false }
-    }
-
-    #[test]
-    fn rules_of_the_setup_script_allow_one_interface_only() {
-        let tcp_v6 = Packet { port: 7946, protocol: "tcp", interface: "eth1", is_v6: true };
-        assert!(ufw_allows(OPEN, udp("eth1")));
-        assert!(ufw_allows(OPEN, tcp_v6));
-        assert!(!ufw_allows(OPEN, udp("eth0")));
-        assert!(!ufw_allows(OPEN, Packet { protocol: "udp", ..tcp_v6 }));
-        assert!(ufw_allows("Status: inactive\n", udp("eth0")));
-        assert!(ufw_allows(&OPEN.replace("deny (incoming)", "allow (incoming)"), udp("eth0")));
-    }
-
-    #[test]
-    fn first_matching_rule_applies() {
-        let rows = [
-            ("7946                       ALLOW IN    Anywhere", true),
-            ("7946/tcp                   ALLOW IN    Anywhere", false),
-            ("7000:8000/udp              ALLOW IN    Anywhere", true),
-            ("80,7946/udp                ALLOW IN    Anywhere", true),
-            ("7946/udp                   ALLOW       10.130.0.0/16", true),
-            ("Anywhere on eth1           ALLOW IN    Anywhere", true),
-            ("Anywhere on eth10          ALLOW IN    Anywhere", false),
-            ("Anywhere                   ALLOW IN    10.130.0.0/16", true),
-            ("10.130.27.207 7946/udp     ALLOW IN    Anywhere", true),
-            ("7946/udp                   ALLOW OUT   Anywhere", false),
-            ("7946 DENY IN Anywhere\n7946 ALLOW IN Anywhere", false),
-            ("7946 DENY IN 192.0.2.1\n7946 ALLOW IN Anywhere", true),
-            ("17946/udp                  ALLOW IN    Anywhere", false),
-        ];
-        for (rules, expected) in rows {
-            assert_eq!(ufw_allows(&with_rules(rules), udp("eth1")), expected, "{rules}");
-        }
-    }
+    use crate::ufw::tests::{OPEN, with_rules};
 
     fn diagnosis() -> Diagnosis {
         serde_json::from_value(serde_json::json!({

@@ -60,7 +60,7 @@ struct Whole<'a> {
     noted: &'a Noted,
 }
 
-/// The names of members that an operator should know of, though they are no finding.
+/// What an operator should know of, though it is no finding.
 #[derive(Debug, Default, Serialize)]
 struct Noted {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -68,10 +68,13 @@ struct Noted {
     /// Other members that this node reaches over TCP only.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     udp_blocked_nodes: Vec<String>,
+    /// The number of registered services. The JSON lists them.
+    #[serde(skip)]
+    registered: usize,
 }
 
 impl Noted {
-    async fn ask(client: &Client) -> Self {
+    async fn ask(client: &Client, services: &ServicesStatus) -> Self {
         // A node in no cluster has no list.
         let members = client.members(&MemberFilter::default()).await.map(|listed| listed.members).unwrap_or_default();
         let names = |fits: fn(&Member) -> bool| {
@@ -79,6 +82,7 @@ impl Noted {
             fitting.map(|member| member.hostname.clone().unwrap_or_else(|| member.id.to_string())).collect()
         };
         Self {
+            registered: services.registered.as_ref().map_or(0, Vec::len),
             drained_nodes: names(|member| member.availability == Some(Availability::Drain)),
             udp_blocked_nodes: names(|member| {
                 !member.is_self && member.status.is_up() && member.degraded.contains(&Degraded::UdpBlocked)
@@ -93,7 +97,7 @@ pub(crate) async fn run(socket: &Path, args: &StatusArgs) -> Result<Outcome, Fai
     let report = client.status().await?;
     let services = services::ask(&client).await;
     let profile = client.profile().await.ok();
-    let noted = Noted::ask(&client).await;
+    let noted = Noted::ask(&client, &services).await;
     let out = match args.format {
         TextFormat::Json => {
             let has_troubles = report.findings.iter().any(|finding| finding.code == FindingCode::VolumeTrouble);
@@ -157,6 +161,10 @@ fn text(report: &StatusReport, is_locked: bool, disabled: &[String], noted: &Not
                 line("Versions:", &format!("upgrade in progress: {nodes} of {total} nodes run {version}"));
             }
         }
+    }
+    if noted.registered > 0 {
+        let noun = if noted.registered == 1 { "service" } else { "services" };
+        line("Registered:", &format!("{} {noun} (see 'gossipctl endpoint services')", noted.registered));
     }
     if !noted.drained_nodes.is_empty() {
         let count = noted.drained_nodes.len();

@@ -71,7 +71,7 @@ pub(crate) enum LastResort {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Listed {
     pub(crate) owner: NodeId,
-    service: String,
+    pub(crate) service: String,
     place: (IpAddr, u16, Protocol),
     task: String,
 }

@@ -185,7 +185,8 @@ fn instances<'a>(
 ) -> Option<impl Iterator<Item = Instance> + use<'a>> {
     let (service, labels) = (endpoint.service.as_ref()?, &endpoint.labels);
     let address = endpoint.cidrs().map(|cidr| cidr.addr).min_by_key(IpAddr::is_ipv6)?;
-    let offer = owner.and_then(|owner| endpoint.offer(owner));
+    // A port without a server is critical, even if DNS lists it as a last resort.
+    let offer = owner.and_then(|owner| endpoint.offer(owner)).filter(|_| endpoint.state == EndpointState::Enabled);
     let is_outdated = endpoint.owner_down_since.is_some() && owner.is_some_and(|owner| owner.status.is_up());
     let public = || labels.iter().filter(|(key, _)| !key.starts_with(LABEL_PREFIX));
     let tag = |(key, value): (&String, &String)| {

@@ -18,7 +18,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use gossipd_core::reserved::idle_monitor_label;
+use gossipd_core::reserved::{NO_CHECK, REGISTERED_LABEL, Registered, WATCH_LABEL, WATCH_PORT, idle_monitor_label};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 use super::retire::DISABLE_DEADLINE;
 use crate::api::{
     CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_LOGIN_REFUSAL, CHECK_RISE_DEFAULT,
-    CHECK_TIMEOUT_DEFAULT, CheckSettings, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse,
+    CHECK_TIMEOUT_DEFAULT, CheckSettings, Endpoint, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse,
     LeaseRequest, Port, Streak, check_without_login,
 };
 use crate::client::{Client, ClientError, EndpointAction};
@@ -38,7 +38,7 @@ use crate::options::{TrafficArgs, WaitArgs, address, duration, key_value, publis
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::record::dns_problem;
 use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK, Protocol};
-use crate::shell;
+use crate::{shell, ufw};
 
 /// Pause before a lost lease is taken again.
 const LEASE_PAUSE: Duration = Duration::from_millis(500);
@@ -75,8 +75,8 @@ pub(crate) struct AddArgs {
     /// Network, by name or id
     #[arg(long, value_name = "NETWORK", default_value = HOST_NETWORK)]
     network: String,
-    /// Address of the service, with prefix length [default: this node's data-path address]
-    #[arg(long, value_name = "IP/PREFIX", value_parser = address)]
+    /// Address of the service [default: this node's data-path address]
+    #[arg(long, value_name = "IP[/PREFIX]", value_parser = address)]
     address: Vec<String>,
     /// Name of the endpoint, if this node has several of the service [default: the service]
     #[arg(long, value_name = "NAME")]
@@ -86,7 +86,8 @@ pub(crate) struct AddArgs {
     label: Vec<(String, String)>,
     #[command(flatten)]
     traffic: Box<TrafficArgs>,
-    /// Health check of the daemon: http://HOST[:PORT]/PATH or tcp://HOST:PORT
+    /// Health check of the daemon: http://HOST[:PORT]/PATH, tcp://HOST:PORT or none. Without this option, once a server has
+    /// listened on the port, the endpoint is unhealthy while none does
     #[arg(long, value_name = "URL", conflicts_with = "check_command")]
     check: Option<String>,
     /// Health check by a shell command: exit code 0 means healthy. gossipctl runs it and stays in the foreground
@@ -166,9 +167,10 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         fall: args.check_fall,
         rise: args.check_rise,
     };
-    match check {
+    labels.extend(origin_labels(&args));
+    match check.as_ref().filter(|check| *check != NO_CHECK) {
         Some(url) => labels.extend(settings.labels(url.clone())),
-        None if check_command.is_some() || settings == CheckSettings::default() => {}
+        None if check_command.is_some() || settings == CheckSettings::default() && args.check_host.is_none() => {}
         None => {
             let message = "there is no check to configure: add --check or --check-command";
             return Err(Failure::new(Exit::Usage, message));
@@ -207,6 +209,7 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
                 outcome.warnings.push(format!("{}; {}", finding.what, finding.remedy));
             }
         }
+        outcome.warnings.extend(blocked_ports(&endpoints).await);
         outcome.failures.extend(unconfirmed(&client, service, &seen.unconfirmed).await);
         return Ok(outcome);
     }
@@ -221,6 +224,25 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         ),
     });
     hold(&client, lease, check, command).await
+}
+
+/// The labels that say how the endpoint was registered, and whether the daemon watches its port.
+fn origin_labels(args: &AddArgs) -> impl Iterator<Item = (String, String)> + use<> {
+    let registered = match (&args.check_command, args.command.is_empty()) {
+        (Some(_), _) => Registered::CheckCommand,
+        (None, false) => Registered::Command,
+        (None, true) => Registered::Stored,
+    };
+    let is_watched = args.check.is_none() && args.check_command.is_none();
+    let labels =
+        [(REGISTERED_LABEL, registered.word())].into_iter().chain(is_watched.then_some((WATCH_LABEL, WATCH_PORT)));
+    labels.map(|(key, value)| (key.to_owned(), value.to_owned()))
+}
+
+/// A warning for each port that ufw blocks.
+async fn blocked_ports(endpoints: &[Endpoint]) -> Vec<String> {
+    let findings = ufw::blocked_services(endpoints).await;
+    findings.into_iter().map(|finding| format!("{}; {}", finding.what, finding.remedy)).collect()
 }
 
 /// A duration that the argument parser has checked.
@@ -251,6 +273,7 @@ async fn hold(
     };
     // The endpoint gets another id when its node joins a cluster anew.
     let id = &Cell::new(id);
+    let leased = lease.endpoints().to_vec();
     let keep = keep_lease(client, &request, lease, id);
     let checks = async {
         let repeated = async {
@@ -259,7 +282,12 @@ async fn hold(
                 None => pending().await,
             }
         };
-        tokio::join!(repeated, warn_of_loopback(client, id));
+        let firewall = async {
+            for warning in blocked_ports(&leased).await {
+                warn(&warning);
+            }
+        };
+        tokio::join!(repeated, firewall, warn_of_loopback(client, id));
     };
     let ended = async {
         match &mut child {

@@ -1,4 +1,4 @@
-//! `gossipctl endpoint disable|enable|rm`: changes endpoints of this node, by name or by service.
+//! Changes endpoints of this node, by name or by service: what `gossipctl endpoint disable`, `enable` and `rm` share, and `rm` itself.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,81 +6,173 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
+use gossipd_core::reserved::Note;
 
 use crate::api::{Endpoint, EndpointFilter};
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::complete;
+use crate::maintenance::notes::{self, is_about, note_of};
 use crate::names::unconfirmed;
 use crate::options::{WaitArgs, reject_duration_as_name};
 use crate::output::{Exit, Failure, Outcome};
-use crate::record::network::EndpointState;
+use crate::record::network::{EndpointId, EndpointState};
 
-/// Arguments of `endpoint disable`, `enable` and `rm`.
+/// The arguments that name endpoints.
 #[derive(Debug, Args)]
-pub(crate) struct ChangeArgs {
+pub(super) struct SelectionArgs {
     /// Network of the endpoints, by name or id. Needed if a task is in several networks
     #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
     network: Option<String>,
     /// All endpoints of this service on this node; can be repeated
     #[arg(long, value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new())]
     service: Vec<String>,
-    #[command(flatten)]
-    waiting: WaitArgs,
     /// Endpoints, by id, unique prefix of an id, or task
     #[arg(required = true, conflicts_with = "service", value_name = "ENDPOINT", add = ArgValueCandidates::new(complete::endpoints))]
-    endpoints: Vec<String>,
+    pub(super) endpoints: Vec<String>,
 }
 
-struct Change {
-    client: Client,
-    action: EndpointAction,
+/// Arguments of `endpoint rm`.
+#[derive(Debug, Args)]
+pub(crate) struct RmArgs {
+    #[command(flatten)]
+    selection: SelectionArgs,
+    #[command(flatten)]
+    waiting: WaitArgs,
+}
+
+/// The endpoints that a command line names.
+pub(super) struct Selection {
     network: Option<String>,
-    wait: Option<Duration>,
-    outcome: Outcome,
+    pub(super) services: Vec<String>,
+    references: Vec<String>,
 }
 
-/// Runs `endpoint disable`, `enable` or `rm`.
-pub(super) async fn run(socket: &Path, action: EndpointAction, args: ChangeArgs) -> Result<Outcome, Failure> {
-    let ChangeArgs { network, service: services, waiting: WaitArgs { wait }, endpoints } = args;
-    reject_duration_as_name(&endpoints, wait)?;
-    let client = Client::connect(socket).await?;
-    if matches!(action, EndpointAction::Remove) && !super::retire::has_unit_failed() {
-        super::retire::disable(&client, network.as_deref(), &services, &endpoints).await;
+impl From<SelectionArgs> for Selection {
+    fn from(SelectionArgs { network, service, endpoints }: SelectionArgs) -> Self {
+        Self { network, services: service, references: endpoints }
     }
-    let mut change = Change { client, action, network, wait, outcome: Outcome::default() };
+}
 
-    for service in &services {
-        change.service(service).await?;
-    }
-    let mut changed = Vec::new();
-    for reference in &endpoints {
-        let answer = change.client.change_endpoint(reference, change.network.as_deref(), action, wait).await;
-        match answer {
-            Ok(answer) => {
-                change.outcome.out.push_str(&format!("{reference}\n"));
-                change.outcome.failures.extend(unconfirmed(&change.client, reference, &answer.seen.unconfirmed).await);
-                changed.push(reference);
+impl Selection {
+    /// Those of this node's endpoints that the daemon will change. It reports an unknown or ambiguous name then.
+    pub(super) async fn resolve<'a>(&self, client: &Client, own: &'a [Endpoint]) -> Result<Vec<&'a Endpoint>, Failure> {
+        let network = match &self.network {
+            Some(reference) => Some(client.network(reference).await?.id),
+            None => None,
+        };
+        let candidates = own.iter().filter(|endpoint| network.is_none_or(|network| network == endpoint.network));
+
+        let is_named = |name: &String| self.services.contains(name);
+        let of_services = candidates.clone().filter(|endpoint| {
+            endpoint.service.as_ref().is_some_and(|of| is_named(&of.name) || of.id.as_ref().is_some_and(is_named))
+        });
+        let mut found: Vec<_> = of_services.collect();
+        for reference in &self.references {
+            let mut fitting: Vec<_> = candidates.clone().filter(|own| own.task.as_ref() == Some(reference)).collect();
+            if fitting.is_empty() {
+                fitting.extend(candidates.clone().filter(|own| own.id.to_string().starts_with(reference)));
             }
-            Err(error) => change.outcome.record(error)?,
+            if let [only] = fitting[..] {
+                found.push(only);
+            }
         }
+        Ok(found)
     }
 
-    for reference in changed {
-        let warning = change.rest_of_service(reference).await;
-        change.outcome.warnings.extend(warning);
+    /// Removes the names that only a note knows, as their endpoints have vanished. Returns these notes, each with its carrier.
+    pub(super) fn take_missing(&mut self, own: &[Endpoint]) -> Vec<(EndpointId, Note)> {
+        let notes = own.iter().filter_map(|carrier| Some((carrier.id, note_of(carrier)?)));
+        let is_named = |note: &Note| {
+            self.services.contains(&note.service)
+                || note.task.as_ref().is_some_and(|task| self.references.contains(task))
+        };
+        let missing: Vec<_> =
+            notes.filter(|(_, note)| is_named(note) && !own.iter().any(|endpoint| is_about(note, endpoint))).collect();
+
+        let has_endpoint =
+            |name: &String| own.iter().any(|own| own.service.as_ref().is_some_and(|of| of.name == *name));
+        self.services.retain(|name| has_endpoint(name) || missing.iter().all(|(_, note)| note.service != *name));
+        self.references.retain(|name| missing.iter().all(|(_, note)| note.task.as_ref() != Some(name)));
+        missing
     }
-    Ok(change.outcome)
 }
 
-fn name(endpoint: &Endpoint) -> String {
+/// Runs `endpoint rm`.
+pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failure> {
+    let RmArgs { selection, waiting: WaitArgs { wait } } = args;
+    reject_duration_as_name(&selection.endpoints, wait)?;
+    let client = Client::connect(socket).await?;
+    let mut selection = Selection::from(selection);
+    let own = notes::endpoints_on(&client, "self").await?;
+    let missing = selection.take_missing(&own);
+    let removed = selection.resolve(&client, &own).await?;
+    if !super::retire::has_unit_failed() {
+    super::retire::disable(&client, selection.network.as_deref(), &selection.services, &selection.references).await;
+}
+
+    let mut change = Change::new(&client, EndpointAction::Remove, wait);
+    change.selection(&selection).await?;
+    let mut outcome = change.outcome;
+
+    // Without its note, nothing waits for the endpoint any more.
+    let is_void = |note: &Note| removed.iter().any(|endpoint| is_about(note, endpoint));
+    let void = own.iter().filter(|carrier| note_of(carrier).as_ref().is_some_and(is_void)).map(|carrier| carrier.id);
+    match notes::write(&client, &[], void.chain(missing.iter().map(|(carrier, _)| *carrier)).collect()).await {
+        Ok(()) => outcome.out.extend(missing.iter().filter_map(|(_, note)| Some(format!("{}\n", note.task.as_ref()?)))),
+        Err(error) => outcome.record(error)?,
+    }
+    Ok(outcome)
+}
+
+pub(super) fn name(endpoint: &Endpoint) -> String {
     endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string())
 }
 
-impl Change {
+/// One action on several endpoints. If one fails, the others are still changed.
+pub(super) struct Change<'a> {
+    client: &'a Client,
+    action: EndpointAction,
+    wait: Option<Duration>,
+    pub(super) outcome: Outcome,
+    /// The endpoints after the change, unless it has removed them.
+    pub(super) changed: Vec<Endpoint>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn new(client: &'a Client, action: EndpointAction, wait: Option<Duration>) -> Self {
+        Self { client, action, wait, outcome: Outcome::default(), changed: Vec::new() }
+    }
+
+    pub(super) async fn selection(&mut self, selection: &Selection) -> Result<(), Failure> {
+        let network = selection.network.as_deref();
+        for service in &selection.services {
+            self.service(service, network).await?;
+        }
+
+        let mut changed = Vec::new();
+        for reference in &selection.references {
+            match self.client.change_endpoint(reference, network, self.action, self.wait).await {
+                Ok(answer) => {
+                    self.outcome.out.push_str(&format!("{reference}\n"));
+                    self.outcome.failures.extend(unconfirmed(self.client, reference, &answer.seen.unconfirmed).await);
+                    self.changed.extend(answer.endpoints);
+                    changed.push(reference);
+                }
+                Err(error) => self.outcome.record(error)?,
+            }
+        }
+
+        for reference in changed {
+            let warning = self.rest_of_service(reference, network).await;
+            self.outcome.warnings.extend(warning);
+        }
+        Ok(())
+    }
+
     /// The endpoints of a service on this node, by network and name.
-    async fn endpoints_of(&self, service: &str) -> Result<Vec<Endpoint>, ClientError> {
+    async fn endpoints_of(&self, service: &str, network: Option<&str>) -> Result<Vec<Endpoint>, ClientError> {
         let filter = EndpointFilter {
-            network: self.network.clone(),
+            network: network.map(str::to_owned),
             service: Some(service.to_owned()),
             node: Some("self".to_owned()),
             ..EndpointFilter::default()
@@ -90,8 +182,8 @@ impl Change {
         Ok(endpoints)
     }
 
-    async fn service(&mut self, service: &str) -> Result<(), Failure> {
-        let endpoints = match self.endpoints_of(service).await {
+    async fn service(&mut self, service: &str, network: Option<&str>) -> Result<(), Failure> {
+        let endpoints = match self.endpoints_of(service, network).await {
             Ok(endpoints) => endpoints,
             Err(error) => return self.outcome.record(error),
         };
@@ -101,7 +193,11 @@ impl Change {
             );
             self.outcome.failures.push(Failure::new(Exit::NoSuchNode, message));
         }
+        self.endpoints(&Vec::from_iter(&endpoints), service).await
+    }
 
+    /// `endpoints` are sorted by network. `what` names them in an error.
+    pub(super) async fn endpoints(&mut self, endpoints: &[&Endpoint], what: &str) -> Result<(), Failure> {
         for of_network in endpoints.chunk_by(|one, next| one.network == next.network) {
             for (at, endpoint) in of_network.iter().enumerate() {
                 // A node that has the last change in a network has the others, too. So a proxy reloads once.
@@ -112,9 +208,8 @@ impl Change {
                 match answer {
                     Ok(answer) => {
                         self.outcome.out.push_str(&format!("{}\n", name(endpoint)));
-                        self.outcome
-                            .failures
-                            .extend(unconfirmed(&self.client, service, &answer.seen.unconfirmed).await);
+                        self.outcome.failures.extend(unconfirmed(self.client, what, &answer.seen.unconfirmed).await);
+                        self.changed.extend(answer.endpoints);
                     }
                     Err(error) => self.outcome.record(error)?,
                 }
@@ -124,7 +219,7 @@ impl Change {
     }
 
     /// A warning if an endpoint has the name of its service, and other endpoints of that service on this node lack the change.
-    async fn rest_of_service(&self, service: &str) -> Option<String> {
+    async fn rest_of_service(&self, service: &str, network: Option<&str>) -> Option<String> {
         let (command, state) = match self.action {
             EndpointAction::Disable => ("disable", "can still take traffic"),
             EndpointAction::Enable => ("enable", "is still disabled"),
@@ -137,7 +232,7 @@ impl Change {
         };
 
         // The change itself has succeeded, also if this list fails.
-        let endpoints = self.endpoints_of(service).await.ok()?;
+        let endpoints = self.endpoints_of(service, network).await.ok()?;
         let rest: Vec<_> = endpoints.iter().filter(lacks_change).map(name).collect();
         (!rest.is_empty()).then(|| {
             format!(

@@ -68,7 +68,8 @@ pub(crate) async fn run(socket: &Path, args: LsArgs) -> Result<Outcome, Failure>
     let LsArgs { network, service, node, state, port, usable, near, list } = args;
     let client = Client::connect(socket).await?;
     let filter = EndpointFilter { network, service, node, state, port, usable, near, last_resort: false };
-    let Endpoints { endpoints, isolated_ms, .. } = client.endpoints(&filter).await?;
+    let Endpoints { mut endpoints, isolated_ms, .. } = client.endpoints(&filter).await?;
+    endpoints.retain(|endpoint| !endpoint.is_bookkeeping());
     let mut warnings: Vec<_> = isolated_ms.map(isolation_warning).into_iter().collect();
     if endpoints.is_empty() {
         warnings.extend(unattached_warning(&client.networks().await?.networks));

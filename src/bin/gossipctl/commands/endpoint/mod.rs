@@ -2,16 +2,18 @@
 
 mod add;
 mod change;
+mod disable;
+mod enable;
 mod inspect;
 mod ls;
 mod retire;
+mod services;
 mod set;
 
 use std::path::Path;
 
 use clap::Subcommand;
 
-use crate::client::EndpointAction;
 use crate::output::{Failure, Outcome};
 
 /// Commands of `gossipctl endpoint`.
@@ -20,17 +22,19 @@ pub(crate) enum EndpointCommand {
     /// List endpoints in the networks that this node is attached to
     #[command(visible_alias = "list")]
     Ls(ls::LsArgs),
+    /// List all services, with their usable and total endpoints
+    Services(services::ServicesArgs),
     /// Register a service of this machine
     Add(add::AddArgs),
     /// Create or update endpoints of this node, with all details
     Set(set::SetArgs),
-    /// Disable one or more endpoints of this node: they take no traffic
-    Disable(change::ChangeArgs),
-    /// Enable one or more endpoints of this node: they take traffic
-    Enable(change::ChangeArgs),
+    /// Disable one or more endpoints of this node, and wait until they get no traffic
+    Disable(disable::DisableArgs),
+    /// Enable one or more endpoints of this node, and wait until they take traffic
+    Enable(enable::EnableArgs),
     /// Remove one or more endpoints of this node
     #[command(visible_alias = "remove")]
-    Rm(change::ChangeArgs),
+    Rm(change::RmArgs),
     /// Display detailed information on one or more endpoints
     Inspect(inspect::InspectArgs),
 }
@@ -39,11 +43,12 @@ pub(crate) enum EndpointCommand {
 pub(crate) async fn run(socket: &Path, command: EndpointCommand) -> Result<Outcome, Failure> {
     match command {
         EndpointCommand::Ls(args) => ls::run(socket, args).await,
+        EndpointCommand::Services(args) => services::run(socket, args).await,
         EndpointCommand::Add(args) => add::run(socket, args).await,
         EndpointCommand::Set(args) => set::run(socket, args).await,
-        EndpointCommand::Disable(args) => change::run(socket, EndpointAction::Disable, args).await,
-        EndpointCommand::Enable(args) => change::run(socket, EndpointAction::Enable, args).await,
-        EndpointCommand::Rm(args) => change::run(socket, EndpointAction::Remove, args).await,
+        EndpointCommand::Disable(args) => disable::run(socket, args).await,
+        EndpointCommand::Enable(args) => enable::run(socket, args).await,
+        EndpointCommand::Rm(args) => change::remove(socket, args).await,
         EndpointCommand::Inspect(args) => inspect::run(socket, args).await,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::env;
 use std::time::Duration;
 
-use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
+use gossipd_core::reserved::is_monitored;
 
 use crate::api::{Endpoint, EndpointFilter};
 use crate::client::{Client, EndpointAction};
@@ -23,9 +23,7 @@ pub(super) fn has_unit_failed() -> bool {
 }
 
 fn could_be_gone(endpoint: &Endpoint) -> bool {
-    let is_exempt = endpoint.labels.get(MONITOR_LABEL).is_some_and(|value| value == "false");
-    let is_monitored = endpoint.service.is_some() && !endpoint.labels.contains_key(TASK_LABEL) && !is_exempt;
-    is_monitored && endpoint.state != EndpointState::Disabled
+    endpoint.service.is_some() && is_monitored(&endpoint.labels) && endpoint.state != EndpointState::Disabled
 }
 
 /// Disables this node's endpoints of these services, and those with these references. It ignores errors: the removal reports them.

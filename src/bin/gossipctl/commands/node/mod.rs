@@ -1,5 +1,8 @@
 //! `gossipctl node`: shows nodes, and changes what operators decide about them.
 
+mod activate;
+mod availability;
+mod drain;
 mod inspect;
 mod rm;
 mod update;
@@ -10,7 +13,6 @@ use clap::Subcommand;
 
 use super::members::{self, MembersArgs};
 use crate::output::{Failure, Outcome};
-use crate::record::Availability;
 
 /// Commands of `gossipctl node`.
 #[derive(Debug, Subcommand)]
@@ -22,12 +24,12 @@ pub(crate) enum NodeCommand {
     Inspect(inspect::InspectArgs),
     /// Update the availability, role or labels of one or more nodes
     Update(update::UpdateArgs),
-    /// Drain one or more nodes: the scheduler moves their tasks away
-    Drain(update::DrainArgs),
+    /// Drain one or more nodes, and wait until their traffic and their tasks have gone
+    Drain(drain::DrainArgs),
     /// Pause one or more nodes: they keep their tasks and take no new ones
     Pause(update::NodesArgs),
-    /// Activate one or more nodes: they take tasks again
-    Activate(update::NodesArgs),
+    /// Activate one or more nodes, and wait until they and their registered services are back
+    Activate(availability::AvailabilityArgs),
     /// Promote one or more nodes to manager, and wait until they are
     Promote(update::NodesArgs),
     /// Demote one or more managers to worker, and rotate the CA, as they have held its key. The last manager that has the
@@ -45,9 +47,9 @@ pub(crate) async fn run(socket: &Path, command: NodeCommand) -> Result<Outcome, 
         NodeCommand::Ls(args) => members::run(socket, &args).await,
         NodeCommand::Inspect(args) => inspect::run(socket, &args).await,
         NodeCommand::Update(args) => update::run(socket, args).await,
-        NodeCommand::Drain(args) => update::drain(socket, args).await,
-        NodeCommand::Pause(args) => update::set_availability(socket, args, Availability::Pause).await,
-        NodeCommand::Activate(args) => update::set_availability(socket, args, Availability::Active).await,
+        NodeCommand::Drain(args) => drain::run(socket, args).await,
+        NodeCommand::Pause(args) => update::pause(socket, args).await,
+        NodeCommand::Activate(args) => activate::run(socket, args).await,
         NodeCommand::Promote(args) => update::promote(socket, args).await,
         NodeCommand::Demote(args) => update::demote(socket, args).await,
         NodeCommand::Rm(args) => rm::run(socket, args).await,

@@ -1,4 +1,4 @@
-//! `gossipctl node update|drain|pause|activate|promote|demote`: changes the spec of nodes, one after the other.
+//! `gossipctl node update|pause|promote|demote`: changes the spec of nodes, one after the other.
 //!
 //! If one node fails, the command continues with the others and reports the errors at the end.
 
@@ -11,9 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 use tokio::time::sleep;
 
-use crate::api::{
-    Endpoint, EndpointFilter, ManagerStatus, Member, RegisteredService, RegisteredState, STAYS_LABEL, UpdateRequest,
-};
+use crate::api::{ManagerStatus, Member, RegisteredService, RegisteredState, UpdateRequest};
 use crate::client::{Client, ClientError};
 use crate::commands::ca;
 use crate::names::{first_names, node_names, unconfirmed};
@@ -27,10 +25,8 @@ const PROMOTION_DEADLINE: Duration = Duration::from_secs(15);
 /// Poll interval while waiting for a promotion.
 const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Poll interval while waiting until a node is empty.
-const EMPTY_INTERVAL: Duration = Duration::from_millis(200);
-/// Endpoints that an error names, and services that a warning names.
-const ENDPOINTS_NAMED_MAX: usize = 10;
+/// Services that a warning names.
+const SERVICES_NAMED_MAX: usize = 10;
 
 const UPDATE_EXAMPLES: &str = "\
 Examples:
@@ -43,20 +39,9 @@ Examples:
   Change the labels of two nodes:
     gossipctl node update --label-add zone=fra1 --label-rm old swarm2 swarm3";
 
-const DRAIN_EXAMPLES: &str = "\
-Examples:
-  Drain a node for a kernel update, and wait until all nodes know it:
-    gossipctl node drain --reason 'kernel update' --deadline 10m --wait swarm2
-
-  Wait until no proxy with 'render --confirm' sends it requests:
-    gossipctl node drain --wait-applied swarm2
-
-  Let it take tasks again:
-    gossipctl node activate swarm2";
-
-/// Common options of commands that change the spec of nodes.
+/// Options that explain a change of a node's spec.
 #[derive(Debug, Args)]
-struct SpecOptions {
+pub(super) struct ReasonArgs {
     /// Reason, shown with the spec entry
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -64,12 +49,25 @@ struct SpecOptions {
     /// Time by which the scheduler should have carried it out: a duration from now, or RFC 3339
     #[arg(long, value_name = "TIME", value_parser = NonEmptyStringValueParser::new())]
     deadline: Option<String>,
+}
+
+impl ReasonArgs {
+    pub(super) fn explain(&self, request: UpdateRequest) -> UpdateRequest {
+        UpdateRequest { reason: self.reason.clone(), deadline: self.deadline.clone(), ..request }
+    }
+}
+
+/// Common options of commands that change the spec of nodes.
+#[derive(Debug, Args)]
+struct SpecOptions {
+    #[command(flatten)]
+    why: ReasonArgs,
 
     /// Wait until all live nodes have the change, at most this long
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "30s", value_parser = wait)]
     wait: Option<Duration>,
 
-    /// Like --wait, and also wait until the programs that confirm changes have applied it, such as the proxy of 'render --confirm'
+    /// Like --wait, and also wait until the programs that confirm changes have applied it, such as the proxy of 'render'
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "30s", value_parser = wait, conflicts_with = "wait")]
     wait_applied: Option<Duration>,
 }
@@ -98,7 +96,7 @@ pub(crate) struct UpdateArgs {
     nodes: NodesArgs,
 }
 
-/// Arguments of `node drain`, `pause`, `activate`, `promote` and `demote`.
+/// Arguments of `node pause`, `promote` and `demote`.
 #[derive(Debug, Args)]
 pub(crate) struct NodesArgs {
     #[command(flatten)]
@@ -107,18 +105,6 @@ pub(crate) struct NodesArgs {
     /// Nodes, by id, unique prefix of an id, host name, or 'self'
     #[arg(required = true, value_name = "NODE", value_parser = NonEmptyStringValueParser::new(), add = ArgValueCandidates::new(complete::nodes))]
     nodes: Vec<String>,
-}
-
-/// Arguments of `node drain`.
-#[derive(Debug, Args)]
-#[command(after_help = DRAIN_EXAMPLES)]
-pub(crate) struct DrainArgs {
-    /// Wait until the nodes have no enabled endpoint left, at most this long: their tasks run elsewhere
-    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true, default_missing_value = "10m", value_parser = wait)]
-    wait_empty: Option<Duration>,
-
-    #[command(flatten)]
-    nodes: NodesArgs,
 }
 
 /// Parses a label `KEY=VALUE`. The value may be empty.
@@ -145,48 +131,10 @@ pub(crate) async fn run(socket: &Path, args: UpdateArgs) -> Result<Outcome, Fail
     update_nodes(socket, &nodes, &request, |node| format!("{node}\n")).await
 }
 
-/// `node drain`, `node pause` and `node activate`.
-pub(crate) async fn set_availability(
-    socket: &Path,
-    args: NodesArgs,
-    availability: Availability,
-) -> Result<Outcome, Failure> {
-    let request = UpdateRequest { availability: Some(availability), ..UpdateRequest::default() };
+/// `node pause`.
+pub(crate) async fn pause(socket: &Path, args: NodesArgs) -> Result<Outcome, Failure> {
+    let request = UpdateRequest { availability: Some(Availability::Pause), ..UpdateRequest::default() };
     update_nodes(socket, &args, &request, |node| format!("{node}\n")).await
-}
-
-/// `node drain`.
-pub(crate) async fn drain(socket: &Path, args: DrainArgs) -> Result<Outcome, Failure> {
-    let DrainArgs { wait_empty, nodes } = args;
-    let names = nodes.nodes.clone();
-    let mut outcome = set_availability(socket, nodes, Availability::Drain).await?;
-    let Some(limit) = wait_empty.filter(|_| outcome.failures.is_empty()) else { return Ok(outcome) };
-    let (client, end) = (Client::connect(socket).await?, Instant::now() + limit);
-    let state = Some("enabled".to_owned());
-    let filter = EndpointFilter { node: Some(names.join(",")), state, ..EndpointFilter::default() };
-    loop {
-        let left = client.endpoints(&filter).await?.endpoints;
-        if left.is_empty() {
-            return Ok(outcome);
-        }
-        // There is nothing to wait for if all of them stay.
-        if Instant::now() >= end || left.iter().all(|endpoint| endpoint.labels.contains_key(STAYS_LABEL)) {
-            let name = |endpoint: &Endpoint| {
-                let reason = endpoint.labels.get(STAYS_LABEL).map_or_else(String::new, |reason| format!(" ({reason})"));
-                endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string()) + &reason
-            };
-            let names = left.iter().take(ENDPOINTS_NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
-            let mut message = format!("drained, but {} endpoints are still enabled there: {names}", left.len());
-            if left.iter().any(|endpoint| !endpoint.labels.contains_key(STAYS_LABEL)) {
-                message.push_str(
-                    "; if no scheduler moves them, wait for the end of their traffic with --wait-applied instead",
-                );
-            }
-            outcome.failures.push(Failure::new(Exit::Failed, message));
-            return Ok(outcome);
-        }
-        sleep(EMPTY_INTERVAL).await;
-    }
 }
 
 /// `node promote`.
@@ -204,13 +152,13 @@ pub(crate) async fn demote(socket: &Path, args: NodesArgs) -> Result<Outcome, Fa
 /// Sends `request` for each node, prints `done` for it, and waits for promotions.
 async fn update_nodes(
     socket: &Path,
-    NodesArgs { spec: SpecOptions { reason, deadline, wait, wait_applied }, nodes }: &NodesArgs,
+    NodesArgs { spec: SpecOptions { why, wait, wait_applied }, nodes }: &NodesArgs,
     request: &UpdateRequest,
     done: impl Fn(&str) -> String,
 ) -> Result<Outcome, Failure> {
     let wait = wait.or(*wait_applied);
     reject_duration_as_name(nodes, wait)?;
-    let request = UpdateRequest { reason: reason.clone(), deadline: deadline.clone(), ..request.clone() };
+    let request = why.explain(request.clone());
     let client = Client::connect(socket).await?;
     let mut outcome = Outcome::default();
     let mut promoted = Vec::new();
@@ -261,7 +209,7 @@ async fn update_nodes(
 }
 
 /// Names the registered services whose last endpoints are on these drained nodes. No scheduler moves them.
-async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String> {
+pub(super) async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String> {
     if drained.is_empty() {
         return None;
     }
@@ -273,7 +221,7 @@ async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String>
     (!names.is_empty()).then(|| {
         format!(
             "these services have no usable endpoint during the drain: {}; register them on another node, or end the drain with 'gossipctl node activate NODE'",
-            first_names(&names, ENDPOINTS_NAMED_MAX)
+            first_names(&names, SERVICES_NAMED_MAX)
         )
     })
 }

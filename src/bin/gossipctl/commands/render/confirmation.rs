@@ -1,4 +1,4 @@
-//! `render --confirm`: tells the daemon up to which revision the file and its command are done.
+//! Tells the daemon up to which revision the file and its command are done, so that `endpoint disable` and `node drain` wait for them.
 
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -8,7 +8,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::api::ProblemKind;
 use crate::client::{Client, ClientError};
+use crate::output::warn;
 
 /// The daemon stops waiting for a program after 60 s without a report. A slow command must not count as done then.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -17,20 +19,36 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Confirmation<'a> {
     client: &'a Client,
     name: String,
+    /// The services whose changes wait for the file, as the daemon takes them.
+    services: String,
 }
 
 impl<'a> Confirmation<'a> {
-    /// Reports that nothing is applied yet.
+    /// Reports that nothing is applied yet. `None`: this user has no right to write.
     ///
     /// # Errors
-    /// The daemon refuses reports, for example of a user without the right to write.
-    pub(super) async fn begin(client: &'a Client, output: &Path) -> Result<Self, ClientError> {
+    /// The daemon refuses the report, and `is_required`.
+    pub(super) async fn begin(
+        client: &'a Client,
+        output: &Path,
+        services: String,
+        is_required: bool,
+    ) -> Result<Option<Self>, ClientError> {
         // The next run for this file has the same name, and replaces the report of a run that was killed.
         let mut hasher = DefaultHasher::new();
         path::absolute(output).as_deref().unwrap_or(output).hash(&mut hasher);
         let name = format!("render-{:016x}", hasher.finish());
-        client.report_applied(&name, Some(0)).await?;
-        Ok(Self { client, name })
+        match client.report_applied_for(&name, &services, 0).await {
+            Ok(_) => {}
+            Err(error) if is_required => return Err(error),
+            Err(ClientError::Problem(problem)) if problem.known_kind() == Some(ProblemKind::Forbidden) => {
+                return Ok(None);
+            }
+            Err(error) => {
+                warn(&format!("deploys do not wait for this file until the daemon takes its reports: {error}"))
+            }
+        }
+        Ok(Some(Self { client, name, services }))
     }
 
     /// Reports each value of `applied`.
@@ -39,7 +57,7 @@ impl<'a> Confirmation<'a> {
         loop {
             let revision = *applied.borrow_and_update();
             // The event stream warns of a daemon that is away.
-            let _ = self.client.report_applied(&self.name, Some(revision)).await;
+            let _ = self.client.report_applied_for(&self.name, &self.services, revision).await;
             let _ = timeout(INTERVAL, applied.changed()).await;
         }
     }

@@ -4,7 +4,8 @@
 //! Changes are gathered for [`GATHER_TIME`]. `job` writes the file and runs the command.
 //!
 //! Each run of the command may reload a proxy. What can no longer take traffic leaves the file at once. What is only new
-//! waits until `--exec-interval` has passed since the last addition. What [`returns`] after a suspicion does not wait.
+//! waits until `--exec-interval` has passed since the last addition. What [`returns`] after a suspicion, or was [`resting`] for
+//! maintenance, does not wait.
 //!
 //! A daemon that has not synced does not know the endpoints of other nodes. Until it has, no service of an existing file is emptied
 //! for that reason: see [`Cluster::writable`].
@@ -15,6 +16,7 @@ mod job;
 pub(crate) mod last_error;
 mod lost_reload;
 mod proxy;
+mod resting;
 mod returns;
 
 use std::io;
@@ -29,6 +31,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::command::{Exec, Limit};
 use self::confirmation::Confirmation;
 use self::job::Job;
+use self::resting::Resting;
 use self::returns::Returns;
 use crate::api::watch::Topic;
 use crate::client::{
@@ -79,7 +82,7 @@ pub(crate) struct RenderArgs {
     #[arg(long, value_name = "FILE", requires = "exec")]
     pid_file: Option<PathBuf>,
     /// Shortest time between two runs of the command because of new endpoints or nodes. One that can no longer take
-    /// traffic leaves the file at once, and returns at once if its node was only suspect
+    /// traffic leaves the file at once, and returns at once after maintenance, or if its node was only suspect
     #[arg(long, value_name = "DURATION", default_value = EXEC_INTERVAL, value_parser = pause)]
     exec_interval: Duration,
     /// Time limit of the command: after it, the command is killed and has failed. 0s: no limit. The default doubles with each
@@ -89,10 +92,13 @@ pub(crate) struct RenderArgs {
     /// Only these services, also while they have no endpoint; can be repeated [default: all services]
     #[arg(long, value_name = "SERVICE")]
     service: Vec<String>,
-    /// Let 'endpoint disable --wait' and 'node drain --wait-applied' on any node wait until the file has the change and the
-    /// command has succeeded. Needs the right to write
+    /// Fail without the right to write. By default, render confirms changes if it has that right: 'endpoint disable' and 'node drain' on
+    /// any node then wait until the file has the change and the command has succeeded
     #[arg(long, conflicts_with = "once")]
     confirm: bool,
+    /// Let no command wait for this file
+    #[arg(long, conflicts_with = "confirm")]
+    no_confirm: bool,
     /// Write the file once, and exit
     #[arg(long)]
     once: bool,
@@ -185,13 +191,25 @@ pub(crate) async fn run(socket: &Path, args: RenderArgs) -> Result<Outcome, Fail
 }
 
 async fn render(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
-    let RenderArgs { template, output, exec, pid_file, exec_interval, exec_timeout, service, confirm, once } = args;
+    let RenderArgs {
+        template,
+        output,
+        exec,
+        pid_file,
+        exec_interval,
+        exec_timeout,
+        service,
+        confirm,
+        no_confirm,
+        once,
+    } = args;
+    let may_confirm = !once && !no_confirm;
     let limit = Limit::new(exec_timeout, once);
     let may_lose_reloads = template == "haproxy" && pid_file.is_none();
     let exec = exec.filter(|command| !command.is_empty()).map(|command| Exec::new(command, pid_file, limit));
     let template = Template::load(&template)?;
     let client = Client::connect(socket).await?;
-    let mut cluster = Cluster::read(&client, confirm).await?;
+    let mut cluster = Cluster::read(&client, may_confirm).await?;
     let context = cluster.context(&client, &template, &service).await?;
     let text = template.render(&context)?;
     for idle in context.services.iter().filter(|known| service.contains(&known.name) && known.endpoints.is_empty()) {
@@ -203,7 +221,8 @@ async fn render(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
     if output == Path::new("-") {
         return Err(Failure::new(Exit::Usage, "--output - needs --once"));
     }
-    let confirmation = if confirm { Some(Confirmation::begin(&client, &output).await?) } else { None };
+    let followed = followed_services(&template, &service);
+    let confirmation = if may_confirm { Confirmation::begin(&client, &output, followed, confirm).await? } else { None };
     let mut job = Job::new(output, exec, may_lose_reloads);
     let written = cluster.writable(context, &job, None, &service);
     match written {
@@ -236,6 +255,15 @@ async fn render(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
     done
 }
 
+/// The services whose changes wait for the file.
+fn followed_services(template: &Template, wanted: &[String]) -> String {
+    match (template.has_services(), wanted.is_empty()) {
+        (false, _) => String::new(),
+        (true, true) => "*".to_owned(),
+        (true, false) => wanted.join(","),
+    }
+}
+
 /// What the file shows.
 struct Shown {
     /// `None`: the file is from before this process.
@@ -257,6 +285,8 @@ async fn follow(
 ) -> Result<(), Failure> {
     let mut is_waiting = false;
     let mut returns = Returns::default();
+    let mut resting = Resting::default();
+    resting.note(&cluster.members, &cluster.networks, Instant::now());
     loop {
         job.report(client).await;
         let addition = is_waiting.then_some(shown.next_addition);
@@ -278,7 +308,9 @@ async fn follow(
         let Some(context) = cluster.writable(context, &job, shown.context.as_ref(), wanted) else { continue };
         let Some(text) = job.rendered(template.render(&context)) else { continue };
         let former = shown.context.as_ref().unwrap_or(&context);
-        let returned = returns.follow(former, &context, Instant::now());
+        let mut returned = returns.follow(former, &context, Instant::now());
+        returned.extend(resting.take_returned(former, &context));
+        resting.note(&cluster.members, &cluster.networks, Instant::now());
         // A template may need the new endpoints. Then they do not wait.
         let without_new = template.render(&context.without_new(former, &returned)).ok();
         let has_additions = without_new.as_ref() != Some(&text);

@@ -1,0 +1,61 @@
+//! Reads and writes the endpoints that carry [notes](Note) and [marks](Mark). The daemon removes a note when its endpoint is back.
+
+use gossipd_core::reserved::{MARK_LABEL, Mark, NOTE_LABEL, Note, NoteReason, is_held};
+use serde::Serialize;
+
+use crate::api::{CHECK_FAILURE_LABEL, Endpoint, EndpointFilter, EndpointSpec, EndpointsRequest};
+use crate::client::{Client, ClientError};
+use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK};
+
+pub(crate) fn note_of(endpoint: &Endpoint) -> Option<Note> {
+    serde_json::from_str(endpoint.labels.get(NOTE_LABEL)?).ok()
+}
+
+pub(super) fn mark_of(endpoint: &Endpoint) -> Option<Mark> {
+    serde_json::from_str(endpoint.labels.get(MARK_LABEL)?).ok()
+}
+
+pub(super) fn carrier(task: String, label: &str, value: &impl Serialize) -> EndpointSpec {
+    let labels = serde_json::to_string(value).ok().map(|text| (label.to_owned(), text)).into_iter().collect();
+    EndpointSpec { task: Some(task), state: EndpointState::Disabled, labels, ..EndpointSpec::default() }
+}
+
+/// `None`: the endpoint has no service.
+pub(crate) fn note_for(endpoint: &Endpoint, reason: NoteReason) -> Option<Note> {
+    Some(Note {
+        reason,
+        service: endpoint.service.as_ref()?.name.clone(),
+        task: endpoint.task.clone(),
+        network: endpoint.network,
+        id: endpoint.id,
+        is_held: is_held(&endpoint.labels),
+    })
+}
+
+pub(crate) fn is_about(note: &Note, endpoint: &Endpoint) -> bool {
+    (note.network, note.id) == (endpoint.network, endpoint.id)
+}
+
+/// Writes notes on this node, and removes those with the carriers `remove`.
+pub(crate) async fn write(client: &Client, notes: &[Note], remove: Vec<EndpointId>) -> Result<(), ClientError> {
+    if notes.is_empty() && remove.is_empty() {
+        return Ok(());
+    }
+    let set = notes.iter().map(|note| carrier(note.own_task(), NOTE_LABEL, note)).collect();
+    client.set_endpoints(HOST_NETWORK, &EndpointsRequest { set, remove, wait: None }, None).await.map(drop)
+}
+
+/// The endpoints of some nodes, with their notes and marks. `nodes` is a value of the filter `node`.
+pub(crate) async fn endpoints_on(client: &Client, nodes: &str) -> Result<Vec<Endpoint>, ClientError> {
+    let filter = EndpointFilter { node: Some(nodes.to_owned()), ..EndpointFilter::default() };
+    Ok(client.endpoints(&filter).await?.endpoints)
+}
+
+/// Why an endpoint that is expected back takes no traffic. `None`: it is missing.
+pub(crate) fn why_out(endpoint: Option<&Endpoint>) -> &str {
+    match endpoint {
+        None => "it has not been registered again",
+        Some(endpoint) if endpoint.state == EndpointState::Disabled => "it is disabled",
+        Some(endpoint) => endpoint.labels.get(CHECK_FAILURE_LABEL).map_or("no check has passed yet", String::as_str),
+    }
+}
