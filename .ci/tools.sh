@@ -81,7 +81,7 @@ install_lab() {
   step "tools: namespaces, firewalls and Docker"
   from_debian util-linux mount procps curl jq iproute2 ufw iptables nftables conntrack iputils-ping hostname tcpdump wireguard-tools wireguard-go \
     systemd dbus bind9-dnsutils dnsmasq-base python3 python3-venv faketime bsdutils gzip binutils dpkg-dev attr e2fsprogs xfsprogs \
-    docker.io docker-compose docker-registry busybox-static redis-server postgresql-15 etcd-server etcd-client prometheus nginx-light haproxy
+    docker.io docker-compose docker-registry busybox-static redis-server postgresql-15 etcd-server etcd-client prometheus nginx-light haproxy gunicorn
   # Debian's client lacks options that the tests use. The test of the article runs both clients.
   from_conda docker-cli=28
   expose docker

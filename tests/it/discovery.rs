@@ -6,7 +6,9 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::harness::{Node, Output, Running, command, form_cluster, free_port, start_cluster, unique_ip, wait_for};
+use crate::harness::{
+    Node, Output, Running, command, disable, form_cluster, free_port, start_cluster, unique_ip, wait_for,
+};
 use crate::sandbox::has_programs;
 use crate::web::get;
 
@@ -47,7 +49,7 @@ fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() 
     nodes[0].ctl(&["node", "pause", "--wait", "two"]).ok();
     expect(&nodes[0], &["10.0.9.1:80", "10.0.9.2:80", "10.0.9.3:80"]);
     nodes[0].ctl(&["node", "activate", "--wait", "two"]).ok();
-    nodes[1].ctl(&["endpoint", "disable", "--wait", "two"]).ok();
+    disable(&nodes[1], &["--wait", "two"]);
     expect(&nodes[0], &["10.0.9.1:80", "10.0.9.3:80"]);
     nodes[2].kill();
     expect(&nodes[0], &["10.0.9.1:80"]);
@@ -169,7 +171,7 @@ fn name_of_a_task_comes_before_the_beginning_of_ids_also_of_its_own_id() {
         ])
         .ok();
     }
-    node.ctl(&["endpoint", "disable", "a"]).ok();
+    disable(&node, &["a"]);
     let disabled = node.ctl(&["endpoint", "ls", "--state", "disabled", "--quiet"]).ok();
     assert_eq!(disabled.trim(), format!("a{:024}", 1));
 }

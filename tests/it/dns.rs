@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use crate::harness::{
-    GOSSIPCTL, GOSSIPD, Node, Output, Running, command, form_cluster, free_port, in_parallel, wait_for,
+    GOSSIPCTL, GOSSIPD, Node, Output, Running, command, disable, form_cluster, free_port, in_parallel, wait_for,
 };
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
 
@@ -71,7 +71,7 @@ fn names_of_nodes_and_usable_endpoints_resolve() {
     nodes[0].ctl(&["node", "drain", "two"]).ok();
     nodes[2].kill();
     expect(server, &["web.service.gossip.internal"], &[&ips[0]]);
-    nodes[0].ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&nodes[0], &["web"]);
     expect(server, &["web.service.gossip.internal"], &[]);
 }
 

@@ -247,3 +247,27 @@ fn doctor_reports_a_local_ufw_that_blocks_gossip() {
     Output::of(pair.sandbox.command("sh").args([SETUP, "--interface", "eth1"])).ok();
     pair.wait_no_findings();
 }
+
+#[test]
+#[ignore = "needs root and tools"]
+fn add_and_doctor_name_a_registered_port_that_ufw_blocks_until_their_advice_is_followed() {
+    if !can_use_namespaces(&["ufw", "ip", "unshare", "nsenter"]) {
+        return;
+    }
+    let pair = Pair::new();
+    pair.sandbox.sh("rm -f /etc/ufw/gossipd.state; ufw --force reset").ok();
+    Output::of(pair.sandbox.command("sh").args([SETUP, "--interface", "eth1"])).ok();
+    pair.sandbox.sh("ufw --force enable").ok();
+    let added = Output::of(
+        pair.sandbox
+            .command(GOSSIPCTL)
+            .arg("--socket")
+            .arg(pair.nodes[0].socket())
+            .args(["endpoint", "add", "web", "--port", "8000"]),
+    );
+    assert!(added.code == 0 && added.stderr.contains("ufw blocks 8000/tcp on eth1"), "{added:?}");
+    assert!(codes(&pair.doctor("--timeout=1s")).contains(&"firewall".to_owned()));
+
+    pair.sandbox.sh(added.stderr.split('\'').nth(1).unwrap()).ok();
+    pair.wait_no_findings();
+}

@@ -4,7 +4,7 @@
 use gossipd::api::{ServiceRow, ServicesStatus};
 use serde_json::{Value, json};
 
-use crate::harness::{Node, drain_last_endpoint, start_cluster, wait_for, wait_for_output};
+use crate::harness::{Node, disable, drain_last_endpoint, start_cluster, wait_for, wait_for_output};
 use crate::web::WebServer;
 
 fn status(node: &Node) -> ServicesStatus {
@@ -114,7 +114,7 @@ fn endpoints_of_a_node_that_is_down_have_failed_and_a_retired_service_has_no_ser
     wait_for_metrics(&nodes[0], 1, Some(1));
     nodes[0].ctl(&["node", "rm", "--force", "b"]).ok();
     wait_for_metrics(&nodes[0], 1, None);
-    nodes[2].ctl(&["endpoint", "disable", "--wait", "web"]).ok();
+    disable(&nodes[2], &["--wait", "web"]);
     nodes[2].ctl(&["endpoint", "rm", "--wait", "web"]).ok();
     assert!(!nodes[0].get("/metrics").body.contains("service=\"web\""));
 }

@@ -179,8 +179,15 @@ pub(crate) fn squeezed(table: &str) -> String {
 pub(crate) fn drain_last_endpoint(node: &Node, args: &[&str], service: &str) {
     let output = node.ctl(args);
     let warning = format!("Warning: these services have no usable endpoint during the drain: {service}; ");
-    assert!(
-        output.code == 0 && output.stderr.starts_with(&warning) && output.stderr.lines().count() == 1,
-        "{output:?}"
-    );
+    assert!(output.code == 0 && matches!(output.messages()[..], [only] if only.starts_with(&warning)), "{output:?}");
+}
+
+/// Disables endpoints, even the last ones of their services. Returns stdout.
+#[track_caller]
+pub(crate) fn disable(node: &Node, args: &[&str]) -> String {
+    let output = node.ctl(&[&["endpoint", "disable", "--force"], args].concat());
+    let is_expected =
+        |line: &&str| line.starts_with("Warning: these ") && line.contains(" have no usable endpoint now: ");
+    assert!(output.code == 0 && output.messages().iter().all(is_expected), "{output:?}");
+    output.stdout
 }

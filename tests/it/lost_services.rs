@@ -11,8 +11,8 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Node, Running, drain_last_endpoint, present_programs, start_cluster, start_cluster_on_fixed_ports, wait_for,
-    wait_for_output, wait_for_status,
+    Node, Running, disable, drain_last_endpoint, present_programs, start_cluster, start_cluster_on_fixed_ports,
+    wait_for, wait_for_output, wait_for_status,
 };
 use crate::released_programs::released_programs;
 
@@ -210,7 +210,7 @@ fn endpoint_that_is_disabled_drained_exempt_a_task_or_not_the_last_leaves_no_tra
     ] {
         add(&nodes[1], service, options);
     }
-    nodes[1].ctl(&["endpoint", "disable", "--wait", "disabled"]).ok();
+    disable(&nodes[1], &["--wait", "disabled"]);
     for service in ["disabled", "other", "exempt", "task", "removed"] {
         remove_by_api(&nodes[1], service);
     }
@@ -348,7 +348,7 @@ fn drain_names_the_services_that_it_takes_out_of_dns_and_status_and_ls_show_it()
     wait_for_status(&nodes[0], &id, Status::Down);
     let report = wait_for_services(&nodes[0], "ledger Drained, trial Exempt, web Ready");
     assert_eq!(report.rows, []);
-    nodes[0].ctl(&["node", "activate", "b"]).ok();
+    nodes[0].ctl(&["node", "activate", "--detach", "b"]).ok();
     let report = wait_for_services(&nodes[0], "ledger Down, trial Exempt, web Degraded");
     assert_eq!(report.registered.unwrap()[0].state, RegisteredState::Down);
 }

@@ -13,7 +13,7 @@ use crate::harness::{
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
 
-/// A proxy for the service `web`, and its `render --confirm`.
+/// A proxy for the service `web`, and its `render`.
 struct Proxy {
     addr: SocketAddr,
     _render: Running,
@@ -35,7 +35,7 @@ impl Proxy {
         wait_for("the proxy", || get(addr, "/").map_err(|error| error.to_string()));
 
         let pid_file = format!("{}/{template}.pid", node.dir().display());
-        let options = ["--exec", &reload, "--pid-file", &pid_file, "--confirm", "--exec-interval", "0s"];
+        let options = ["--exec", &reload, "--pid-file", &pid_file, "--exec-interval", "0s"];
         let render = Running(node.ctl_command(&[&render[..], &options].concat()).stdin(Stdio::null()).spawn().unwrap());
         wait_until_render_confirms(node);
         Self { addr, _render: render, _program: program }
@@ -76,7 +76,7 @@ fn haproxy_gets_a_change_that_comes_during_its_reload() {
         Proxy::start(&nodes[0], "haproxy", &format!("  http-request deny if {{ path -f {} }}\n", list.display()));
     assert_eq!(proxy.servers(), ["one", "three", "two"]);
 
-    nodes[2].ctl(&["endpoint", "disable", "web"]).ok();
+    nodes[2].ctl(&["endpoint", "disable", "--detach", "web"]).ok();
     wait_for("the file without the third node", || {
         let text = fs::read_to_string(nodes[0].dir().join("rendered.cfg")).unwrap();
         if text.contains("three") { Err(text) } else { Ok(()) }
@@ -228,13 +228,12 @@ fn drain_waits_for_each_proxy(nodes: &[Node]) {
         assert!(nodes.iter().all(is_used));
 
         fs::remove_file(slow.dir().join("allowed")).unwrap();
-        drain_last_endpoint(&nodes[0], &["node", "drain", "--wait", drained], "web");
-        fails("--wait-applied=1s", ["have not applied it", &slow.id()]);
+        drain_last_endpoint(&nodes[0], &["node", "update", "--availability", "drain", "--wait", drained], "web");
+        fails("--wait-applied=1s", ["have not confirmed it", &slow.id()]);
         allow(slow);
         drain_last_endpoint(&nodes[0], &["node", "drain", "--wait-applied", drained], "web");
         assert!(!nodes.iter().any(is_used));
     }
-    fails("--wait-empty=0s", ["still enabled there: web", "--wait-applied"]);
 }
 
 #[test]
@@ -278,7 +277,7 @@ fn no_request_through_nginx_fails_during_the_maintenance_of_the_manual() {
     });
     let proxy = Proxy::start(&nodes[0], "nginx", "");
     let story =
-        include_str!("../../docs/discovery.md").split("```").find(|part| part.contains("--wait-applied")).unwrap();
+        include_str!("../../docs/discovery.md").split("```").find(|part| part.contains("node activate")).unwrap();
     let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let wait_for_requests = |more: usize| {
         let wanted = answered.load(Ordering::Relaxed) + more;

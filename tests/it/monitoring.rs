@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use testkit::contract;
 
 use crate::dns::with_dns;
-use crate::harness::{Node, Output, command, form_cluster, wait_for};
+use crate::harness::{Node, Output, command, disable, form_cluster, wait_for};
 use crate::networks::attach;
 use crate::sandbox::has_programs;
 
@@ -100,9 +100,10 @@ fn metrics_follow_availabilities_endpoints_queries_and_durations() {
     let (node, dns) = with_dns("a");
     let nodes = [node, Node::started("b")];
     form_cluster(&nodes);
-    for line in ["endpoint add web --port 80", "endpoint add db --port 81", "endpoint disable db", "node pause b"] {
+    for line in ["endpoint add web --port 80", "endpoint add db --port 81", "node pause b"] {
         nodes[0].ctl(&Vec::from_iter(line.split(' '))).ok();
     }
+    disable(&nodes[0], &["db"]);
     let client = UdpSocket::bind((nodes[0].ip, 0)).unwrap();
     for name in [b"\x01a", b"\x01x"] {
         client

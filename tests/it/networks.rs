@@ -20,7 +20,7 @@ use gossipd::record::network::EndpointState;
 use tokio::io::AsyncReadExt as _;
 
 use crate::harness::{
-    Node, form_cluster, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for, wait_not_listed,
+    Node, disable, form_cluster, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_for, wait_not_listed,
 };
 
 fn endpoints(node: &Node) -> Result<Vec<Endpoint>, String> {
@@ -105,7 +105,7 @@ fn disable_with_wait_names_the_nodes_that_have_not_confirmed() {
     attach(&nodes.iter().collect::<Vec<_>>());
     let id = set(&nodes[0], "shop.1", "10.0.9.5/24");
     wait_for_tasks(&nodes.iter().collect::<Vec<_>>(), &["shop.1"]);
-    assert_eq!(nodes[0].ctl(&["endpoint", "disable", "--wait", "shop.1"]).ok(), "shop.1\n");
+    assert_eq!(disable(&nodes[0], &["--wait", "shop.1"]), "shop.1\n");
     for node in &nodes {
         // All nodes have confirmed it, so the state is the new one at once.
         assert_eq!(endpoints(node).unwrap()[0].state, EndpointState::Disabled, "{}", node.name);
@@ -116,7 +116,7 @@ fn disable_with_wait_names_the_nodes_that_have_not_confirmed() {
     nodes[2].signal(nix::sys::signal::Signal::SIGSTOP);
     // The second request writes nothing and has the same result.
     for _ in 0..2 {
-        let output = nodes[0].ctl(&["endpoint", "enable", "--wait=1s", "shop.1"]);
+        let output = nodes[0].ctl(&["endpoint", "disable", "--wait=1s", "shop.1"]);
         assert_eq!(output.code, 1, "{output:?}");
         assert!(output.stderr.contains(&third) && output.stderr.contains("have not confirmed it yet"), "{output:?}");
         assert!(!output.stderr.contains(&second), "two has confirmed it: {output:?}");
@@ -552,7 +552,7 @@ fn ambiguous_task_name_is_refused_and_network_flag_selects_one() {
     assert!(["in web (", "in back (", " on one, enabled"].iter().all(|part| output.contains(part)), "{output}");
     let output = one.ctl(&["endpoint", "inspect", "--network", "web", "shop.1"]).ok();
     assert_eq!([one, two].map(|node| output.matches(&node.id()).count()), [1, 1], "{output}");
-    one.ctl(&["endpoint", "disable", "--network", "web", "shop.1"]).ok();
+    disable(one, &["--network", "web", "shop.1"]);
     let states: BTreeMap<_, _> = endpoints(one).unwrap().into_iter().map(|e| ((e.network, e.node), e.state)).collect();
     assert_eq!(states.values().filter(|state| **state == EndpointState::Disabled).count(), 1, "{states:?}");
     two.ctl(&["endpoint", "rm", "--network", "back", "shop.1"])
@@ -658,14 +658,16 @@ fn writes_over_the_wait_limit_take_effect_and_return_503() {
             "{response:?}"
         );
         assert_eq!(endpoints(one).unwrap()[0].state, EndpointState::Disabled);
-        one.ctl(&["endpoint", "enable", "--wait", "shop.1"]).fails(1, &["the change is in force", "64 requests wait"]);
+        let output = one.ctl(&["endpoint", "disable", "--force", "shop.1"]);
+        let texts = ["the change is in force", "64 requests wait"];
+        assert!(output.code == 1 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
         assert_eq!(endpoints(one).unwrap()[0].state, EndpointState::Enabled);
         two.signal(nix::sys::signal::Signal::SIGCONT);
         let served =
             waiting.into_iter().map(|thread| thread.join().unwrap()).filter(|response| response.status == 200).count();
         assert!(served >= WAITS_MAX / 2, "{served}");
     });
-    one.ctl(&["endpoint", "disable", "--wait", "shop.1"]).ok();
+    disable(one, &["--wait", "shop.1"]);
 }
 
 #[test]
@@ -683,7 +685,7 @@ fn change_is_confirmed_when_programs_that_report_have_applied_it_also_after_a_re
     };
     assert_eq!(nodes[1].put("/v1/self/applied", r#"{"revision":9000000000000000000}"#).status, 400);
     report(&nodes[1]);
-    nodes[0].ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&nodes[0], &["--detach", "web"]);
     assert_eq!(seen(&nodes), 1, "the program has not applied it");
     nodes[1].kill_and_restart();
     wait_all_ready(&nodes.iter().collect::<Vec<_>>());

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::harness::{
-    Node, Output, Running, drain_last_endpoint, form_cluster, present_programs, start_cluster, wait_for,
+    Node, Output, Running, disable, drain_last_endpoint, form_cluster, present_programs, start_cluster, wait_for,
     wait_for_output, wait_for_status, with_fixed_port,
 };
 use crate::lost_services::{add, report, wait_for_services};
@@ -181,7 +181,7 @@ fn service_that_a_reboot_stopped_is_listed_until_it_runs_again_unless_it_was_sto
     wait_for_services(&nodes[0], "api Ready, disabled Ready, exempt Ready, stopped Ready, twin Ready");
     add(&nodes[0], "twin", &[]);
     stop(stopped);
-    nodes[1].ctl(&["endpoint", "disable", "--wait", "disabled"]).ok();
+    disable(&nodes[1], &["--wait", "disabled"]);
 
     reboot(&mut nodes, wrappers);
     for node in &nodes {
@@ -226,7 +226,7 @@ fn service_that_a_reboot_stopped_during_a_drain_is_listed_when_its_node_is_activ
     drain_last_endpoint(&nodes[0], &["node", "drain", "--wait", "b"], "api");
     reboot(&mut nodes, vec![api]);
     wait_for_services(&nodes[0], "");
-    nodes[0].ctl(&["node", "activate", "b"]).ok();
+    nodes[0].ctl(&["node", "activate", "--detach", "b"]).ok();
     wait_for_services(&nodes[0], "api gone");
 }
 

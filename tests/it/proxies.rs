@@ -7,7 +7,7 @@ use std::process::Stdio;
 use nix::sys::signal::Signal;
 
 use crate::harness::{
-    Node, Output, Running, command, form_cluster, free_port, is_root, start_cluster, unique_ip, wait_for,
+    Node, Output, Running, command, disable, form_cluster, free_port, is_root, start_cluster, unique_ip, wait_for,
 };
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer, get, proxy_commands};
@@ -61,7 +61,7 @@ fn follows_the_cluster(template: &str) {
     let mut render = nodes[0].ctl_command(&[&once[..], &["--exec", &reload, "--pid-file", &pid_file]].concat());
     let _render = Running(render.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     expect(proxy, &["one", "three", "two"]);
-    nodes[1].ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&nodes[1], &["web"]);
     expect(proxy, &["one", "three"]);
     nodes[1].ctl(&["endpoint", "enable", "web"]).ok();
     expect(proxy, &["one", "three", "two"]);
@@ -80,7 +80,7 @@ fn follows_the_cluster(template: &str) {
     let before = std::fs::read_to_string(&rendered).unwrap();
     nodes[0].kill_and_restart();
     assert_eq!(std::fs::read_to_string(&rendered).unwrap(), before);
-    nodes[1].ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&nodes[1], &["web"]);
     expect(proxy, &["one"]);
 }
 

@@ -10,7 +10,7 @@ use gossipd::record::network::EndpointState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::{Node, Running, free_port, start_cluster, unique_ip, wait_for, wait_for_output};
+use crate::harness::{Node, Running, disable, free_port, start_cluster, unique_ip, wait_for, wait_for_output};
 use crate::sandbox::has_programs;
 use crate::web::{Program, WebServer};
 
@@ -76,7 +76,7 @@ fn service_is_found_on_all_nodes_while_its_health_check_passes() {
     wait_for_state(two, EndpointState::Unhealthy);
     assert!(listed(two, "&usable=true").unwrap().is_empty());
     // No check enables a disabled endpoint, and `enable` waits for the check.
-    one.ctl(&["endpoint", "disable", "web"]).ok();
+    disable(one, &["web"]);
     page.set_status(200);
     one.ctl(&["endpoint", "enable", "web"]).ok();
     wait_for_state(two, EndpointState::Enabled);
@@ -309,7 +309,7 @@ fn disabled_entry_of_a_file_is_enabled_by_its_own_change_and_by_no_other_change(
     };
     write("b.toml", "port = 80");
     assert_eq!(state_after_reload(&node, "b.toml"), EndpointState::Enabled);
-    node.ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&node, &["web"]);
 
     std::fs::rename(dir.join("b.toml"), dir.join("c.toml")).unwrap();
     assert_eq!(state_after_reload(&node, "c.toml"), EndpointState::Disabled);
@@ -368,7 +368,7 @@ fn status_names_a_disabled_service_without_a_finding_until_it_is_enabled() {
     let node = Node::started("one");
     node.init();
     node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
-    node.ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&node, &["web"]);
     wait_for_output(&node, &["status"], "Disabled: web (until 'gossipctl endpoint enable NAME')\nFindings: none");
     node.ctl(&["endpoint", "enable", "web"]).ok();
     assert!(!node.ctl(&["status"]).stdout.contains("Disabled"));

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::dns::dig;
 use crate::harness::{
-    Node, Running, form_cluster, free_port, start_cluster, wait_contacts_stored, wait_for, with_fixed_port,
+    Node, Running, disable, form_cluster, free_port, start_cluster, wait_contacts_stored, wait_for, with_fixed_port,
 };
 use crate::sandbox::has_programs;
 
@@ -87,7 +87,7 @@ fn stream_of_usable_endpoints_follows_nodes_and_endpoints() {
         }
         assert!(networks.usable(&members, "web").map(|endpoint| endpoint.task.as_deref()).eq([Some("a")]));
     });
-    nodes[0].ctl(&["endpoint", "disable", "a"]).ok();
+    disable(&nodes[0], &["a"]);
     expect(&[]);
     nodes[0].terminate();
     assert!(stream.all(|line| line["type"].is_string()));
@@ -145,13 +145,13 @@ fn node_that_has_not_synced_says_so_and_takes_no_service_away() {
     expect("missing", "own ");
     // The node goes on working.
     here.ctl(&["endpoint", "add", "new", "--port", "80"]).ok();
-    here.ctl(&["endpoint", "disable", "own"]).ok();
+    disable(here, &["--detach", "own"]);
     expect("running", "far new ");
 
     there.start();
     stream.find(|line| line["type"] == "view" && line["joined"] == true).unwrap();
     wait_for("the unknown name", || code("none", "NXDOMAIN"));
     expect("any", "far new ");
-    there.ctl(&["endpoint", "disable", "far"]).ok();
+    disable(there, &["far"]);
     expect("running", "new ");
 }

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use crate::harness::{Node, Running, problem, wait_for, wait_for_output};
+use crate::harness::{Node, Running, disable, problem, wait_for, wait_for_output};
 
 fn manager() -> Node {
     let node = Node::started("one");
@@ -120,14 +120,14 @@ fn template_that_fails_after_a_success_is_a_finding_until_it_works_again() {
     node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
     let running = render(&node, &["--template", "first.j2"]);
     wait_for_file(&node, "out", "port 80");
-    node.ctl(&["endpoint", "disable", "web"]).ok();
+    disable(&node, &["--detach", "web"]);
     wait_for_output(&node, &["status"], "the template of 'gossipctl render");
     node.ctl(&["endpoint", "add", "web", "--task", "web-2", "--port", "81"]).ok();
     wait_for_file(&node, "out", "port 81");
     wait_for_output(&node, &["status"], "Findings: none");
 
     // The remedy of the finding.
-    node.ctl(&["endpoint", "disable", "web-2"]).ok();
+    disable(&node, &["--detach", "web-2"]);
     wait_for_output(&node, &["status"], "program-report");
     drop(running);
     let _running = render(&node, &["--template", "nginx"]);

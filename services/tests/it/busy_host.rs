@@ -68,15 +68,15 @@ fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
         // A further interface, a rule of another program, and the end of a task of this node.
         fs::write(dir.join("hold"), "").unwrap();
         busy.namespace.sh("ip link add other0 type veth; nft add table ip other").unwrap();
-        busy.ctl("endpoint disable task1");
+        busy.ctl("endpoint disable --detach --force task1");
         wait_for_targets(2);
         for program in ["bridge", "ss", "iptables-save", "nft"] {
             wait_until_held(dir, program);
         }
 
-        second.ctl("endpoint disable task2");
+        second.ctl("endpoint disable --detach --force task2");
         wait_for_targets(1);
-        second.ctl("endpoint enable task2");
+        second.ctl("endpoint enable --detach task2");
         wait_for_targets(2);
         third.namespace.sh("ip link set eth1 down").unwrap();
         wait_for_targets(1);
@@ -101,9 +101,9 @@ fn new_port_and_new_node_wait_for_their_programs_and_other_tasks_do_not() {
         let [busy, second, third] = &mut cluster.hosts[..] else { unreachable!() };
         wait_for_targets(busy, 2);
         let follows_second_task = || {
-            second.ctl("endpoint disable task2");
+            second.ctl("endpoint disable --detach --force task2");
             wait_for_targets(busy, 1);
-            second.ctl("endpoint enable task2");
+            second.ctl("endpoint enable --detach task2");
             wait_for_targets(busy, 2);
         };
         let publish = |host: &Host, task: &str, ports: &str| {
@@ -127,7 +127,7 @@ fn new_port_and_new_node_wait_for_their_programs_and_other_tasks_do_not() {
 
         // A confirmation covers what was left out.
         fs::remove_file(dir.join("hold")).unwrap();
-        second.ctl("endpoint disable --wait task2");
+        second.ctl("endpoint disable --force task2");
         has_port().unwrap();
         let rules = busy.namespace.sh("nft list table inet gossipd_services").unwrap();
         assert!(rules.contains(&format!("{}.3 . 80", third.subnet())), "{rules}");
@@ -150,7 +150,7 @@ fn rules_follow_tasks_while_the_key_of_encrypted_tunnels_is_read() {
         // The next comparison with the kernel reads the key.
         fs::write(dir.join("hold"), "").unwrap();
         wait_until_held(dir, "wg");
-        second.ctl("endpoint disable task2");
+        second.ctl("endpoint disable --detach --force task2");
         wait_for_targets(busy, 1);
         fs::remove_file(dir.join("hold")).unwrap();
 

@@ -84,7 +84,7 @@ fn next_task_writes_when_the_last_one_has_ended_although_its_engine_or_agent_fai
             let (name, other) = (machines[last].name(), (last + 1) % 3);
             machines[last].engine.signal(signal);
             machines[other].wait_for_text(TASKS, "state unknown: the Docker Engine does not answer");
-            machines[other].host.ctl(&format!("node drain {name}"));
+            machines[other].host.ctl(&format!("node drain --detach {name}"));
             let next = folder.wait_for_next_writer(signal);
             if cure.is_empty() {
                 machines[last].engine.restart()

@@ -105,7 +105,8 @@ fn check_cluster(founders: &Path, others: &Path) {
         node.ctl(&["metadata", &format!("rack={n}")]).ok();
         let labels = ["--label", "tier=front", "--publish", "8080:80"];
         node.ctl(&[&["endpoint", "add", "--wait", "web", "--task", &node.name], &labels[..]].concat()).ok();
-        node.ctl(&["endpoint", "disable", "--wait", &node.name]).ok();
+        let disabled = node.post(&format!("/v1/endpoints/{}/disable?wait=30s", node.name), "{}");
+        assert_eq!(disabled.json()["seen"]["unconfirmed"], serde_json::json!([]));
         assert!(nodes.iter().all(|observer| endpoints(observer).len() == n + 1), "added on {}", node.name);
     }
     change_from(&founder, &nodes, &fourth);

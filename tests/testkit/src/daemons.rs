@@ -139,10 +139,15 @@ impl Output {
         }
     }
 
-    /// Stdout. Fails unless the exit code is 0 and stderr is empty.
+    /// The lines of stderr, without those that say what a command waits for: a busy machine causes them.
+    pub fn messages(&self) -> Vec<&str> {
+        self.stderr.lines().filter(|line| !line.starts_with("Waiting for ")).collect()
+    }
+
+    /// Stdout. Fails unless the exit code is 0 and stderr has no message.
     #[track_caller]
     pub fn ok(self) -> String {
-        assert!(self.code == 0 && self.stderr.is_empty(), "expected success: {self:#?}");
+        assert!(self.code == 0 && self.messages().is_empty(), "expected success: {self:#?}");
         self.stdout
     }
 

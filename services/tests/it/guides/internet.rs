@@ -60,7 +60,7 @@ pub(super) fn public_address(number: usize) -> String {
 }
 
 /// Runs `work` in the network of a host. The threads that it starts stay there.
-fn at<T: Send>(host: &Namespace, work: impl FnOnce() -> T + Send) -> T {
+pub(super) fn at<T: Send>(host: &Namespace, work: impl FnOnce() -> T + Send) -> T {
     let network = File::open(format!("/proc/{}/ns/net", host.pid())).unwrap();
     thread::scope(|scope| {
         let worker = scope.spawn(|| {

@@ -59,7 +59,9 @@ pub(super) fn steps(page: &str) -> Vec<Step> {
         match part.split_once('\n') {
             Some(("console", block)) => steps.extend(commands(block).into_iter().map(Step::Command)),
             Some(("yaml" | "toml", text)) => steps.push(file(text)),
-            Some(("dockerfile" | "crontab" | "sh", text)) if text.starts_with("# ") => steps.push(file(text)),
+            Some(("dockerfile" | "crontab" | "sh" | "python" | "ini" | "nginx", text)) if text.starts_with("# ") => {
+                steps.push(file(text))
+            }
             _ => steps.extend(part.split("<!-- event: swarm").skip(1).map(event)),
         }
     }

@@ -89,6 +89,11 @@ impl<'a> Booted<'a> {
         format!("swarm{}", self.number)
     }
 
+    /// Docker does not start at the next boot.
+    pub(super) fn remove_docker(&self) {
+        self.disk.sh(&format!("systemctl --root={}/root --quiet disable docker", self.dir.display())).unwrap();
+    }
+
     /// Copies a folder of this host to root's home, in place of an earlier copy.
     pub(super) fn upload(&self, folder: &Path) {
         let copy = self.dir.join("disk/home").join(folder.file_name().unwrap());

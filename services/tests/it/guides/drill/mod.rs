@@ -10,11 +10,13 @@
 //! | `booted` | the machines |
 //! | `events` | what happens to them |
 //! | `recipes` | a test of its own: the recipes of the manual, on the same machines |
+//! | `sidecar` | a test of its own, which `GOSSIPD_DRILL=sidecar` selects: the tutorial for machines without containers |
 //! | `verdict` | what visitors and operators may notice |
 
 mod booted;
 mod events;
 mod recipes;
+mod sidecar;
 mod verdict;
 
 use std::mem;
@@ -37,6 +39,8 @@ use crate::released_programs::released_programs;
 use crate::skip::skip;
 
 const VARIABLE: &str = "GOSSIPD_DRILL";
+/// Selects all events of the sidecar tutorial.
+const SIDECAR: &str = "sidecar";
 const MORE_TOOLS: [&str; 7] = [
     "systemctl --version",
     "dockerd --version",
@@ -184,10 +188,10 @@ impl Drop for Drill<'_> {
 }
 
 fn selected_events() -> Vec<&'static str> {
-    let all = EVENTS.map(|(name, _)| name);
-    let Ok(selection) = std::env::var(VARIABLE) else { return all.to_vec() };
+    let all: Vec<_> = EVENTS.map(|(name, _)| name).into_iter().chain([SIDECAR]).collect();
+    let Ok(selection) = std::env::var(VARIABLE) else { return all };
     let known = |name: &str| {
-        let found = all.into_iter().find(|known| *known == name);
+        let found = all.iter().copied().find(|known| *known == name);
         found.unwrap_or_else(|| panic!("{VARIABLE}: unknown event '{name}': expected some of {}", all.join(",")))
     };
     selection.split(',').map(known).collect()
@@ -200,6 +204,9 @@ fn site_survives_each_event_on_each_machine_and_only_failures_trigger_alerts() {
     }
     let Some(released) = released_programs() else { return };
     let selected = selected_events();
+    if selected == [SIDECAR] {
+        return;
+    }
     let _turn = Turn::take();
     let present = Packages::present(present_programs(), BOTH);
     let released = selected.contains(&"upgrade").then(|| Packages::released(&released));
