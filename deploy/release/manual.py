@@ -71,7 +71,7 @@ def for_release(page: Path, text: str, url: str) -> str:
     """Drops the parts between <!-- checkout --> and <!-- /checkout -->, and shows the text of each <!-- release: TEXT -->."""
     text = re.sub(r"<!-- checkout -->.*?<!-- /checkout -->\n", "", text, flags=re.DOTALL)
     text = re.sub(r"<!-- release: (.*?) -->", r"\1", text, flags=re.DOTALL)
-    if page.name == "tutorial.md":
+    if page.name.endswith("tutorial.md"):
         text = text.replace("sh packages/install.sh", "curl -fsSL $SITE/install.sh | sh -s --")
     if page == README:
         text = text.replace("sh packages/install.sh", "curl -fsSL $SITE/install.sh | sh -s -- \\\n   ")
