@@ -41,7 +41,7 @@ impl Server {
     /// Waits until the daemon has seen this server.
     pub(crate) fn wait_until_watched(&self, node: &Node) {
         wait_for("the watch", || {
-            let text = fs::read_to_string(node.state_dir().join("ports.json")).unwrap_or_default();
+            let text = fs::read_to_string(node.state_dir().join("listened.json")).unwrap_or_default();
             let file: Value = serde_json::from_str(&text).unwrap_or_default();
             let has_port = |entry: &Value| entry["ports"] == json!([self.addr.port()]);
             if file["listened"].as_array().is_some_and(|all| all.iter().any(has_port)) { Ok(()) } else { Err(text) }

@@ -1,4 +1,4 @@
-//! The content of `ports.json`: the registered ports on which a server has listened.
+//! The content of `listened.json`: the registered ports on which a server has listened.
 //!
 //! No endpoint can carry this: a daemon that does not know the label would take an entry of the services directory for changed, and
 //! enable it. `port_watch` limits the list.

@@ -8,7 +8,7 @@
 //! contacts.json  addresses of other members, and the members as they were last known
 //! metadata.json  metadata that local programs attach to this node
 //! outages.json   services that are down or gone (see `outages`); not in backups
-//! ports.json     registered ports on which a server has listened (see `listened`); not in backups
+//! listened.json  registered ports on which a server has listened (see `listened`); not in backups
 //! store.redb     spec entries, and this node's own endpoints (see `database`)
 //! history/       what this node has seen (see `history::files`); not in backups, and it stays after a leave
 //! services.tar   only after a restore: the secrets and large configs of the backup, until the services agent has stored them
@@ -62,7 +62,7 @@ const CONTACTS_FILE: &str = "contacts.json";
 const APPLIER_FILE: &str = "applier";
 const METADATA_FILE: &str = "metadata.json";
 const OUTAGES_FILE: &str = "outages.json";
-const PORTS_FILE: &str = "ports.json";
+const LISTENED_FILE: &str = "listened.json";
 const LOCK_FILE: &str = "lock";
 /// The files of a backup, without the database.
 const FILES: [&str; 5] = [NODE_FILE, CLUSTER_FILE, CONTACTS_FILE, METADATA_FILE, APPLIER_FILE];
@@ -218,7 +218,7 @@ struct OutagesFile {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct PortsFile {
+struct ListenedFile {
     format: u32,
     listened: Vec<Listened>,
 }
@@ -711,7 +711,7 @@ impl StateDir {
         self.has_contacts = false;
         // A leftover has another node id than the next membership.
         let _ = remove(&self.path.join(OUTAGES_FILE));
-        let _ = remove(&self.path.join(PORTS_FILE));
+        let _ = remove(&self.path.join(LISTENED_FILE));
         // Leftovers do no harm: in another cluster their signatures are not valid.
         if let Err(error) = self.database.clear() {
             tracing::warn!(%error, "spec entries of the former cluster are still on the disk");
@@ -764,7 +764,7 @@ impl StateDir {
 
     /// Reads the registered ports on which a server has listened. A damaged file is logged and counts as empty.
     pub(crate) fn listened(&self) -> Vec<Listened> {
-        match read::<PortsFile>(&self.path.join(PORTS_FILE)) {
+        match read::<ListenedFile>(&self.path.join(LISTENED_FILE)) {
             Ok(file) => file.map(|file| file.listened).unwrap_or_default(),
             Err(error) => {
                 let error = error.with_remedy("no action is needed, as the next server that listens replaces the file");
@@ -779,7 +779,7 @@ impl StateDir {
     /// # Errors
     /// [`StateError`]; the old content stays.
     pub(crate) fn save_listened(&mut self, listened: Vec<Listened>) -> Result<(), StateError> {
-        write(&self.path, PORTS_FILE, &PortsFile { format: FORMAT, listened })
+        write(&self.path, LISTENED_FILE, &ListenedFile { format: FORMAT, listened })
     }
 
     /// The names of the programs that report which changes they have applied, without the services agent. The empty name stands for programs without a name.
