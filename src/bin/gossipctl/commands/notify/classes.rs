@@ -75,7 +75,7 @@ pub(super) enum Via {
     OwnAboutOthers,
     /// Many nodes report the finding at once. One notifier sends it.
     Cluster,
-    /// As an alert of this kind, for each node or service. `troubles` has the rule.
+    /// As an alert of this kind, for each node or service. `alerts` has the rule.
     Rule(Kind),
 }
 

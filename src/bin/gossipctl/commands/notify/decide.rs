@@ -1,8 +1,8 @@
 //! When to send which message: [`decide`]. Pure; times are those of the notifier's clock: the Unix time of its start, plus its age.
 //!
-//! Notifiers elect no sender. Each follows all troubles itself, and lists in its post those that have been told. A change is *due*
-//! when it has lasted for `--for`, and [`TURN`] later for each notifier that is ahead. By then such a notifier has usually told
-//! it, and its post says so. If it is dead, hangs, fails, or does not see the trouble, the next one sends.
+//! Notifiers elect no sender. Each follows all alerts itself, and lists in its post those that have been sent. A change is *due*
+//! when it has lasted for `--for`, and [`TURN`] later for each notifier that is ahead. By then such a notifier has usually sent
+//! it, and its post says so. If it is dead, hangs, fails, or does not see the alert, the next one sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,21 +10,21 @@ use std::time::Duration;
 use gossipd_core::reserved::REBOOT_TIME;
 
 use super::absence::{self, Absence};
+use super::alerts::{Alert, Key, View};
 use super::classes::Kind;
-use super::look::{Look, Standing};
-use super::post::{BEGUN_MAX, Peer, Post, TOLD_MAX, digest};
-use super::reboots::Reboots;
-use super::troubles::{Key, Trouble, View};
+use super::post::{BEGUN_MAX, Peer, Post, SENT_MAX, digest};
+use super::silences::Silences;
+use super::snapshot::{Snapshot, Standing};
 
-/// The lead of a notifier over the next one. It covers [`GATHER`], and the pauses between their looks.
+/// The lead of a notifier over the next one. It covers [`GATHER`], and the pauses between their snapshots.
 const TURN: Duration = Duration::from_secs(8);
 /// A message waits for further changes that are due so soon after its first change.
 const GATHER: Duration = Duration::from_secs(5);
-/// The end of a trouble waits so long for services of its nodes that are still starting.
+/// The end of an alert waits so long for services of its nodes that are still starting.
 const START: Duration = Duration::from_secs(60);
-/// Two estimates of a begin that differ by less are the same. So the post does not change with each look.
+/// Two estimates of a begin that differ by less are the same. So the post does not change with each snapshot.
 const JITTER: Duration = Duration::from_secs(5);
-/// How long a trouble has to be over, by the number of its recent ends. So flapping reads as one long trouble.
+/// How long an alert has to be over, by the number of its recent ends. So flapping reads as one long alert.
 const CALM: [Duration; 4] = [Duration::ZERO, Duration::ZERO, Duration::from_secs(5 * 60), Duration::from_secs(30 * 60)];
 /// An end is recent for so long.
 const RECENT: Duration = Duration::from_secs(2 * 3_600);
@@ -44,23 +44,23 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// How long a trouble has to last.
+    /// How long an alert has to last.
     fn delay(self, kind: Kind) -> Duration {
         let speedup = if kind == Kind::Daemon { 1 } else { self.speedup };
         self.patience.max(kind.delay() / speedup)
     }
 }
 
-/// A trouble in a message.
+/// An alert in a message.
 #[derive(Debug, Clone)]
 pub(super) struct Item {
     pub key: Key,
-    /// For a trouble that has ended, with the predicate of its end.
-    pub trouble: Trouble,
+    /// For an alert that has ended, with the predicate of its end.
+    pub alert: Alert,
     pub lasted: Duration,
     /// Otherwise it may have lasted longer.
     pub is_begin_known: bool,
-    /// The present look shows it.
+    /// The present snapshot shows it.
     pub is_known: bool,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Item {
 pub(super) struct News {
     pub new: Vec<Item>,
     pub ended: Vec<Item>,
-    /// What was told before, and has not ended.
+    /// What was sent before, and has not ended.
     pub open: Vec<Item>,
     /// The last run of the command has failed.
     pub follows_failure: bool,
@@ -78,7 +78,7 @@ pub(super) struct News {
 #[derive(Debug)]
 struct Record {
     /// As it was seen last.
-    trouble: Trouble,
+    alert: Alert,
     /// `None`: it is seen now.
     absence: Option<Absence>,
     begun: Duration,
@@ -87,22 +87,22 @@ struct Record {
     ended: Duration,
     /// The begin, moved forward by the times that do not count for `--for`. So a crash loop adds up.
     counted_from: Duration,
-    is_excused: bool,
+    is_silenced: bool,
     /// When the last message has named it.
-    told: Option<Duration>,
+    sent: Option<Duration>,
     /// A command that has failed was to tell it. So its end is news, too.
     is_attempted: bool,
     /// The instances whose posts have listed it.
     listed_by: BTreeSet<u64>,
 }
 
-/// What a notifier keeps between two looks.
+/// What a notifier keeps between two snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     records: BTreeMap<Key, Record>,
-    /// The number of recent ends of a trouble, and the time of the last end.
+    /// The number of recent ends of an alert, and the time of the last end.
     ends: BTreeMap<Key, (usize, Duration)>,
-    reboots: Reboots,
+    silences: Silences,
     /// The post of the process before this one, without the digests that have a record by now.
     inherited: Post,
     sees_services: bool,
@@ -112,37 +112,37 @@ pub(super) struct Memory {
     spent: BTreeSet<(u64, u32)>,
     /// The number of messages in the last post of each instance.
     heard: BTreeMap<u64, u64>,
-    looked: Duration,
+    polled: Duration,
     messages: u64,
     /// Runs of the command that have failed in a row.
     pub failures: u32,
     retry: Duration,
 }
 
-/// Takes a look and the posts of the other notifiers. Returns the message to send now; [`Memory::sent`] has to follow it.
+/// Takes a snapshot and the posts of the other notifiers. Returns the message to send now; [`Memory::sent`] has to follow it.
 pub(super) fn decide(
     memory: &mut Memory,
     settings: Settings,
     now: Duration,
-    look: &Look,
+    snapshot: &Snapshot,
     peers: &[Peer],
 ) -> Option<News> {
-    memory.sees_services = look.sees_services();
-    memory.saw_services |= memory.sees_services && look.has_containers();
+    memory.sees_services = snapshot.sees_services();
+    memory.saw_services |= memory.sees_services && snapshot.has_containers();
     let watches = |peer: &Peer| peer.is_live && peer.post.sees_services && !peer.post.is_failing;
     let view = View {
-        look,
+        snapshot,
         wants_warnings: settings.wants_warnings,
         saw_services: memory.saw_services,
         is_watched_elsewhere: peers.iter().any(watches),
     };
 
-    memory.follow_reboots(settings, now, look, peers);
+    memory.follow_reboots(settings, now, snapshot, peers);
     memory.adopt(now, &view, peers);
     memory.observe(settings, now, &view);
     // Without its daemon, a notifier hears no post. Without a sync, it has old posts.
-    let peers = if look.standing == Standing::Well { peers } else { &[] };
-    if look.standing == Standing::Well {
+    let peers = if snapshot.standing == Standing::Well { peers } else { &[] };
+    if snapshot.standing == Standing::Well {
         memory.hear(now, &view, peers);
     }
     memory.forget(settings, now, peers);
@@ -155,15 +155,15 @@ pub(super) fn decide(
     if first.is_some_and(|first| changes.values().any(|due| now < *due && *due <= first + GATHER)) {
         return None;
     }
-    // When other notifiers have told all, only a further run can show that the command works again.
+    // When other notifiers have sent all, only a further run can show that the command works again.
     let is_trial = memory.failures > 0 && changes.is_empty();
-    let is_due = first.is_some() || is_trial || memory.is_reminder_due(settings, now, look, peers);
+    let is_due = first.is_some() || is_trial || memory.is_reminder_due(settings, now, snapshot, peers);
     is_due.then(|| memory.news(now, |key| changes.get(key).is_some_and(|due| *due <= now)))
 }
 
 /// How long a notifier leaves a message to the others. `knows` says which of them could send it.
-fn wait_for_turn(trouble: &Trouble, peers: &[Peer], knows: impl Fn(&Post) -> bool) -> Duration {
-    if trouble.is_own {
+fn wait_for_turn(alert: &Alert, peers: &[Peer], knows: impl Fn(&Post) -> bool) -> Duration {
+    if alert.is_own {
         return Duration::ZERO;
     }
     let able = || peers.iter().filter(|peer| peer.is_live && knows(&peer.post));
@@ -172,34 +172,34 @@ fn wait_for_turn(trouble: &Trouble, peers: &[Peer], knows: impl Fn(&Post) -> boo
 }
 
 impl Record {
-    fn new(trouble: Trouble, now: Duration) -> Self {
+    fn new(alert: Alert, now: Duration) -> Self {
         Self {
-            begun: trouble.begun.unwrap_or(now),
+            begun: alert.begun.unwrap_or(now),
             is_begin_known: true,
-            trouble,
+            alert,
             absence: None,
             ended: now,
             counted_from: now,
-            is_excused: false,
-            told: None,
+            is_silenced: false,
+            sent: None,
             is_attempted: false,
             listed_by: BTreeSet::new(),
         }
     }
 
-    /// Takes the trouble as the present look shows it.
-    fn update(&mut self, mut trouble: Trouble) {
-        if let Some(begun) = trouble.begun {
+    /// Takes the alert as the present snapshot shows it.
+    fn update(&mut self, mut alert: Alert) {
+        if let Some(begun) = alert.begun {
             self.backdate(begun);
         }
         // An agent that restarts forgets a crash loop, and a service that has waited for a node returns with it.
-        if trouble.tasks.is_some() {
-            trouble.tasks = trouble.tasks.max(self.trouble.tasks);
-            if trouble.nodes.is_empty() {
-                trouble.nodes = std::mem::take(&mut self.trouble.nodes);
+        if alert.tasks.is_some() {
+            alert.tasks = alert.tasks.max(self.alert.tasks);
+            if alert.nodes.is_empty() {
+                alert.nodes = std::mem::take(&mut self.alert.nodes);
             }
         }
-        self.trouble = trouble;
+        self.alert = alert;
     }
 
     /// A daemon or an agent that restarts counts anew, so the earliest begin is the true one.
@@ -223,35 +223,35 @@ impl Record {
 
     /// Whether a reader may know of it.
     const fn is_out(&self) -> bool {
-        self.told.is_some() || self.is_attempted
+        self.sent.is_some() || self.is_attempted
     }
 }
 
 impl Memory {
     pub(super) fn new(started: Duration) -> Self {
-        Self { started, looked: started, ..Self::default() }
+        Self { started, polled: started, ..Self::default() }
     }
 
     /// The post of this notifier, without the fields that only its caller knows.
     pub(super) fn post(&self) -> Post {
-        let told = || self.records.iter().filter(|(_, record)| record.told.is_some());
+        let sent = || self.records.iter().filter(|(_, record)| record.sent.is_some());
         let digests = |is_own: bool, inherited: &[u32]| {
-            let listed = told().filter(|(_, record)| record.trouble.is_own == is_own).map(|(key, _)| digest(key));
-            let mut digests: Vec<_> = listed.chain(inherited.iter().copied()).take(TOLD_MAX).collect();
+            let listed = sent().filter(|(_, record)| record.alert.is_own == is_own).map(|(key, _)| digest(key));
+            let mut digests: Vec<_> = listed.chain(inherited.iter().copied()).take(SENT_MAX).collect();
             digests.sort_unstable();
             digests
         };
-        let known = told().filter(|(_, record)| record.is_begin_known);
+        let known = sent().filter(|(_, record)| record.is_begin_known);
         let begun = known.map(|(key, record)| (digest(key), record.begun.as_secs()));
         Post {
             is_failing: self.failures > 0,
             messages: self.messages,
-            told: digests(false, &self.inherited.told),
+            sent: digests(false, &self.inherited.sent),
             own: digests(true, &self.inherited.own),
             begun: begun.chain(self.inherited.begun.clone()).take(BEGUN_MAX).collect(),
             sees_services: self.sees_services,
             saw_services: self.saw_services,
-            shutdowns: self.reboots.to_share(self.looked),
+            shutdowns: self.silences.to_share(self.polled),
             ..Post::default()
         }
     }
@@ -262,47 +262,47 @@ impl Memory {
         self.inherited = former;
     }
 
-    /// Whether the next look should have [`Look::stored_services`].
+    /// Whether the next snapshot should have [`Snapshot::stored_services`].
     pub(super) const fn lacks_names(&self) -> bool {
-        !self.inherited.told.is_empty()
+        !self.inherited.sent.is_empty()
     }
 
-    /// Gives each inherited digest its record. After an upgrade, the daemon may need minutes to see the trouble again, or it may be over.
+    /// Gives each inherited digest its record. After an upgrade, the daemon may need minutes to see the alert again, or it may be over.
     fn adopt(&mut self, now: Duration, view: &View<'_>, peers: &[Peer]) {
-        if self.inherited.told.is_empty() && self.inherited.own.is_empty() {
+        if self.inherited.sent.is_empty() && self.inherited.own.is_empty() {
             return;
         }
 
-        let mut candidates = view.troubles();
-        if view.look.standing == Standing::Well {
-            for (key, trouble) in view.possible_troubles() {
+        let mut candidates = view.alerts();
+        if view.snapshot.standing == Standing::Well {
+            for (key, alert) in view.possible_alerts() {
                 // A post also survives a reboot. Meanwhile another notifier may have resolved the alert.
                 let has_resolved = |Peer { post, is_live, .. }: &Peer| {
                     let could_see = match key.kind {
                         Kind::ServicesUnwatched => post.saw_services,
-                        _ => post.is_manager || trouble.tasks.is_none(),
+                        _ => post.is_manager || alert.tasks.is_none(),
                     };
-                    let is_seen = could_see && !trouble.is_own && !key.kind.is_warning();
+                    let is_seen = could_see && !alert.is_own && !key.kind.is_warning();
                     *is_live && is_seen && post.messages > 0 && !post.lists(digest(&key))
                 };
                 if !peers.iter().any(has_resolved) {
-                    candidates.entry(key).or_insert(trouble);
+                    candidates.entry(key).or_insert(alert);
                 }
             }
         }
-        for (key, trouble) in candidates {
+        for (key, alert) in candidates {
             let digest = digest(&key);
-            let listed = if trouble.is_own { &mut self.inherited.own } else { &mut self.inherited.told };
+            let listed = if alert.is_own { &mut self.inherited.own } else { &mut self.inherited.sent };
             let Ok(place) = listed.binary_search(&digest) else { continue };
             listed.remove(place);
 
-            let record = self.records.entry(key).or_insert_with(|| Record::new(trouble, now));
-            record.told = Some(now);
+            let record = self.records.entry(key).or_insert_with(|| Record::new(alert, now));
+            record.sent = Some(now);
             record.is_begin_known = false;
             record.take_begin(&self.inherited, digest);
             self.inherited.begun.remove(&digest);
         }
-        if view.look.is_settled() {
+        if view.snapshot.is_settled() {
             self.inherited = Post::default();
         }
     }
@@ -312,7 +312,7 @@ impl Memory {
         for Item { key, .. } in news.new.iter().chain(&news.open) {
             let Some(record) = self.records.get_mut(key) else { continue };
             if is_delivered {
-                record.told = Some(now);
+                record.sent = Some(now);
             } else {
                 record.is_attempted = true;
             }
@@ -329,64 +329,64 @@ impl Memory {
         }
     }
 
-    fn follow_reboots(&mut self, settings: Settings, now: Duration, look: &Look, peers: &[Peer]) {
+    fn follow_reboots(&mut self, settings: Settings, now: Duration, snapshot: &Snapshot, peers: &[Peer]) {
         let time = REBOOT_TIME / settings.speedup;
         // This process may have started with its machine.
-        self.reboots.learn(&std::mem::take(&mut self.inherited.shutdowns), now + time);
+        self.silences.learn(&std::mem::take(&mut self.inherited.shutdowns), now + time);
         if now < self.started + YOUTH {
             for peer in peers.iter().filter(|peer| peer.is_live) {
-                self.reboots.learn(&peer.post.shutdowns, now + time);
+                self.silences.learn(&peer.post.shutdowns, now + time);
             }
         }
-        self.reboots.follow(now, look, time);
+        self.silences.follow(now, snapshot, time);
     }
 
     fn observe(&mut self, settings: Settings, now: Duration, view: &View<'_>) {
-        let passed = now.saturating_sub(std::mem::replace(&mut self.looked, now));
-        let mut present = view.troubles();
-        // The troubles of a cluster that this node has left are no longer its business.
-        if matches!(view.look.standing, Standing::Left | Standing::NoCluster) {
+        let passed = now.saturating_sub(std::mem::replace(&mut self.polled, now));
+        let mut present = view.alerts();
+        // The alerts of a cluster that this node has left are no longer its business.
+        if matches!(view.snapshot.standing, Standing::Left | Standing::NoCluster) {
             self.records.retain(|key, _| present.contains_key(key));
             self.saw_services = false;
         }
 
         for (key, record) in &mut self.records {
             let was_over = record.is_over();
-            if record.absence.is_some() || record.is_excused {
+            if record.absence.is_some() || record.is_silenced {
                 record.counted_from += passed;
             }
             record.absence = match present.remove(key) {
-                Some(trouble) => {
-                    record.update(trouble);
+                Some(alert) => {
+                    record.update(alert);
                     None
                 }
-                None => Some(absence::of(view, key, &record.trouble, absence::REPORTED_AGAIN / settings.speedup)),
+                None => Some(absence::of(view, key, &record.alert, absence::REPORTED_AGAIN / settings.speedup)),
             };
             if !was_over {
                 record.ended = now;
             }
         }
-        for (key, trouble) in present {
-            let is_begin_known = trouble.begun.is_some() || now >= self.started + JITTER;
-            self.records.insert(key, Record { is_begin_known, ..Record::new(trouble, now) });
+        for (key, alert) in present {
+            let is_begin_known = alert.begun.is_some() || now >= self.started + JITTER;
+            self.records.insert(key, Record { is_begin_known, ..Record::new(alert, now) });
         }
 
         for (key, record) in &mut self.records {
-            record.is_excused = record.trouble.is_consequence || self.reboots.excuses(now, key, &record.trouble);
+            record.is_silenced = record.alert.is_consequence || self.silences.covers(now, key, &record.alert);
         }
     }
 
-    /// Takes over what the other notifiers have told.
+    /// Takes over what the other notifiers have sent.
     fn hear(&mut self, now: Duration, view: &View<'_>, peers: &[Peer]) {
         let post_of = |instance: u64| peers.iter().map(|peer| &peer.post).find(|post| post.instance == instance);
         self.spent.retain(|(instance, digest)| post_of(*instance).is_some_and(|post| post.lists(*digest)));
 
         let mut ended = Vec::new();
-        for (key, record) in self.records.iter_mut().filter(|(_, record)| !record.trouble.is_own) {
+        for (key, record) in self.records.iter_mut().filter(|(_, record)| !record.alert.is_own) {
             let digest = digest(key);
-            let is_end_told = record.listed_by.iter().any(|by| post_of(*by).is_some_and(|post| !post.lists(digest)));
+            let is_end_sent = record.listed_by.iter().any(|by| post_of(*by).is_some_and(|post| !post.lists(digest)));
             // A service stops being gone when its day is over, which is not quite the same moment on all nodes.
-            if is_end_told && (record.absence.is_some() || key.kind != Kind::ServiceGone) {
+            if is_end_sent && (record.absence.is_some() || key.kind != Kind::ServiceGone) {
                 ended.push(key.clone());
                 continue;
             }
@@ -397,31 +397,31 @@ impl Memory {
                 }
                 record.listed_by.insert(post.instance);
                 record.take_begin(post, digest);
-                // Each message names all open troubles.
-                if record.told.is_none() || self.heard.get(&post.instance).is_some_and(|heard| *heard != post.messages)
+                // Each message names all open alerts.
+                if record.sent.is_none() || self.heard.get(&post.instance).is_some_and(|heard| *heard != post.messages)
                 {
-                    record.told = Some(now);
+                    record.sent = Some(now);
                 }
             }
         }
-        // If this node still sees such a trouble, its next look takes it for a new one.
+        // If this node still sees such an alert, its next snapshot takes it for a new one.
         for key in ended {
             self.end(&key, now, peers);
         }
 
-        if now >= self.started + YOUTH && peers.iter().any(|peer| !peer.post.told.is_empty()) {
+        if now >= self.started + YOUTH && peers.iter().any(|peer| !peer.post.sent.is_empty()) {
             let known: BTreeSet<_> =
                 self.records.keys().map(digest).chain(view.doubtful().map(|key| digest(&key))).collect();
             for Peer { post, .. } in peers {
                 self.spent.extend(
-                    post.told.iter().filter(|digest| !known.contains(digest)).map(|digest| (post.instance, *digest)),
+                    post.sent.iter().filter(|digest| !known.contains(digest)).map(|digest| (post.instance, *digest)),
                 );
             }
         }
         self.heard = peers.iter().map(|peer| (peer.post.instance, peer.post.messages)).collect();
     }
 
-    /// Drops the troubles whose end needs no message.
+    /// Drops the alerts whose end needs no message.
     fn forget(&mut self, settings: Settings, now: Duration, peers: &[Peer]) {
         self.ends.retain(|_, (_, last)| now < *last + RECENT);
         self.records.retain(|_, record| record.is_out() || !record.is_over() || now < record.ended + settings.patience);
@@ -442,13 +442,13 @@ impl Memory {
         self.spent.extend(peers.iter().filter(|peer| peer.post.lists(digest)).map(|peer| (peer.post.instance, digest)));
     }
 
-    /// When a trouble that is over has been so for long enough.
+    /// When an alert that is over has been so for long enough.
     fn over_at(&self, key: &Key, record: &Record, settings: Settings) -> Duration {
         let count = self.ends.get(key).map_or(0, |(count, _)| *count);
         record.ended + CALM.get(count).or(CALM.last()).copied().unwrap_or_default().max(settings.patience)
     }
 
-    /// The begins and ends that have not been told, each with the time at which it is due.
+    /// The begins and ends that have not been sent, each with the time at which it is due.
     fn changes(&self, settings: Settings, peers: &[Peer]) -> BTreeMap<Key, Duration> {
         // A node and its services return in one message.
         let mut back_at = BTreeMap::new();
@@ -456,11 +456,11 @@ impl Memory {
             let at = match record.absence {
                 Some(Absence::Starting) => Duration::MAX,
                 // A service of containers stays down until its task has started.
-                None if record.trouble.tasks.is_some() => Duration::MAX,
+                None if record.alert.tasks.is_some() => Duration::MAX,
                 Some(Absence::Over(_)) => record.ended + settings.patience,
                 Some(Absence::Unknown) | None => continue,
             };
-            for node in &record.trouble.nodes {
+            for node in &record.alert.nodes {
                 let latest = back_at.entry(node).or_insert(at);
                 *latest = at.max(*latest);
             }
@@ -469,14 +469,14 @@ impl Memory {
         let mut changes = BTreeMap::new();
         for (key, record) in &self.records {
             let due = match record.absence {
-                None if record.told.is_none() && !record.is_excused => {
-                    record.counted_from + settings.delay(key.kind) + wait_for_turn(&record.trouble, peers, |_| true)
+                None if record.sent.is_none() && !record.is_silenced => {
+                    record.counted_from + settings.delay(key.kind) + wait_for_turn(&record.alert, peers, |_| true)
                 }
                 Some(Absence::Over(Some(_))) if record.is_out() => {
                     let own = self.over_at(key, record, settings);
-                    let others = record.trouble.nodes.iter().filter_map(|node| back_at.get(node)).max();
+                    let others = record.alert.nodes.iter().filter_map(|node| back_at.get(node)).max();
                     let together = others.map_or(own, |at| (*at).clamp(own, own + START));
-                    together + wait_for_turn(&record.trouble, peers, |post| post.lists(digest(key)))
+                    together + wait_for_turn(&record.alert, peers, |post| post.lists(digest(key)))
                 }
                 _ => continue,
             };
@@ -485,12 +485,12 @@ impl Memory {
         changes
     }
 
-    fn is_reminder_due(&self, settings: Settings, now: Duration, look: &Look, peers: &[Peer]) -> bool {
+    fn is_reminder_due(&self, settings: Settings, now: Duration, snapshot: &Snapshot, peers: &[Peer]) -> bool {
         self.records.iter().any(|(key, record)| {
-            let Some(told) = record.told else { return false };
-            let is_mine = record.trouble.is_own || look.standing == Standing::Well;
-            let wait = wait_for_turn(&record.trouble, peers, |post| post.lists(digest(key)));
-            is_mine && key.is_repeated() && !record.is_over() && told + settings.repeat + wait <= now
+            let Some(sent) = record.sent else { return false };
+            let is_mine = record.alert.is_own || snapshot.standing == Standing::Well;
+            let wait = wait_for_turn(&record.alert, peers, |post| post.lists(digest(key)));
+            is_mine && key.is_repeated() && !record.is_over() && sent + settings.repeat + wait <= now
         })
     }
 
@@ -500,7 +500,7 @@ impl Memory {
             let lasted = if record.is_over() { record.ended } else { now }.saturating_sub(record.begun);
             let mut item = Item {
                 key: key.clone(),
-                trouble: record.trouble.clone(),
+                alert: record.alert.clone(),
                 lasted,
                 is_begin_known: record.is_begin_known,
                 is_known: record.absence.is_none(),
@@ -508,16 +508,16 @@ impl Memory {
             match &record.absence {
                 None if is_due(key) => news.new.push(item),
                 Some(Absence::Over(Some(predicate))) if is_due(key) => {
-                    item.trouble.predicate.clone_from(predicate);
+                    item.alert.predicate.clone_from(predicate);
                     news.ended.push(item);
                 }
                 Some(Absence::Over(_)) => {}
-                _ if record.told.is_some() && key.is_repeated() => news.open.push(item),
+                _ if record.sent.is_some() && key.is_repeated() => news.open.push(item),
                 _ => {}
             }
         }
         for items in [&mut news.new, &mut news.ended, &mut news.open] {
-            items.sort_by(|a, b| (a.key.kind, &a.trouble.name).cmp(&(b.key.kind, &b.trouble.name)));
+            items.sort_by(|a, b| (a.key.kind, &a.alert.name).cmp(&(b.key.kind, &b.alert.name)));
         }
         news
     }

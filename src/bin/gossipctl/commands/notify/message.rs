@@ -17,11 +17,11 @@ use crate::names::first_names;
 const SUBJECT_CHARS_MAX: usize = 120;
 const NAME_CHARS_MAX: usize = 64;
 const DETAIL_CHARS_MAX: usize = 200;
-/// A subject counts more troubles of one kind, and does not name them.
+/// A subject counts more alerts of one kind, and does not name them.
 const NAMED_MAX: usize = 3;
 /// With the subject and an empty line, a message fits the 2,000 characters of a chat.
 const TEXT_CHARS_MAX: usize = 2_000 - SUBJECT_CHARS_MAX - 2;
-/// The lines of a section, and the names in the one line of its further troubles. A text takes the first layout that fits.
+/// The lines of a section, and the names in the one line of its further alerts. A text takes the first layout that fits.
 const LAYOUTS: [(usize, usize); 4] = [(5, 20), (3, 10), (2, 3), (1, 1)];
 
 /// What the command gets on stdin.
@@ -114,16 +114,16 @@ const fn nouns(kind: Kind) -> (&'static str, &'static str) {
     }
 }
 
-/// A clause for each group of troubles of which the same is said.
+/// A clause for each group of alerts of which the same is said.
 fn summary(items: &[Item]) -> Vec<String> {
     let mut groups: Vec<(_, Vec<String>)> = Vec::new();
-    for Item { key, trouble, .. } in items {
-        let said = (nouns(key.kind), ascii(&harmless(&trouble.predicate)));
+    for Item { key, alert, .. } in items {
+        let said = (nouns(key.kind), ascii(&harmless(&alert.predicate)));
         match groups.iter_mut().find(|(other, _)| *other == said) {
             // A warning and the outage that has followed it are resolved in the same words.
-            Some((_, names)) if key.kind.is_warning() && names.contains(&name(&trouble.name)) => {}
-            Some((_, names)) => names.push(name(&trouble.name)),
-            None => groups.push((said, vec![name(&trouble.name)])),
+            Some((_, names)) if key.kind.is_warning() && names.contains(&name(&alert.name)) => {}
+            Some((_, names)) => names.push(name(&alert.name)),
+            None => groups.push((said, vec![name(&alert.name)])),
         }
     }
 
@@ -145,17 +145,16 @@ fn summary(items: &[Item]) -> Vec<String> {
 
 fn entries(items: &[Item], rest: impl Fn(&Item) -> String) -> Vec<Entry> {
     let entry = |item: &Item| {
-        let Item { key, trouble, .. } = item;
-        let text =
-            format!("{} {} {}{}", nouns(key.kind).0, name(&trouble.name), harmless(&trouble.predicate), rest(item));
+        let Item { key, alert, .. } = item;
+        let text = format!("{} {} {}{}", nouns(key.kind).0, name(&alert.name), harmless(&alert.predicate), rest(item));
         let severity = if key.kind.is_warning() { "warning" } else { "outage" };
-        Entry { kind: key.kind, severity, name: trouble.name.clone(), text }
+        Entry { kind: key.kind, severity, name: alert.name.clone(), text }
     };
     items.iter().map(entry).collect()
 }
 
 fn detail(item: &Item) -> String {
-    match item.trouble.detail.as_str() {
+    match item.alert.detail.as_str() {
         "" => String::new(),
         detail => format!(": {}", cut(&harmless(detail), DETAIL_CHARS_MAX)),
     }
@@ -248,14 +247,14 @@ fn cut(text: &str, chars_max: usize) -> String {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::troubles::{Key, Trouble};
+    use super::super::alerts::{Alert, Key};
     use super::*;
 
     fn item(kind: Kind, name: &str, predicate: &str, detail: &str) -> Item {
         let (name, predicate, detail) = (name.to_owned(), predicate.to_owned(), detail.to_owned());
         let key = Key { kind, id: name.clone() };
-        let trouble = Trouble { name, predicate, detail, ..Trouble::default() };
-        Item { key, trouble, lasted: Duration::from_secs(300), is_begin_known: true, is_known: true }
+        let alert = Alert { name, predicate, detail, ..Alert::default() };
+        Item { key, alert, lasted: Duration::from_secs(300), is_begin_known: true, is_known: true }
     }
 
     #[test]

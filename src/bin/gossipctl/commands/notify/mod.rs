@@ -1,12 +1,12 @@
-//! `gossipctl notify`: runs a command when the troubles of the cluster change.
+//! `gossipctl notify`: runs a command when the alerts of the cluster change.
 //!
 //! | module | job |
 //! |---|---|
 //! | `classes` | which findings and states are outages, warnings, or ignored (a table) |
-//! | `look` | the answers of the daemon |
-//! | `troubles` | what is wrong by those answers (pure) |
-//! | `absence` | whether a trouble is over (pure) |
-//! | `reboots` | what a shutdown excuses (pure) |
+//! | `snapshot` | the answers of the daemon |
+//! | `alerts` | which alerts those answers show (pure) |
+//! | `absence` | whether an alert is over (pure) |
+//! | `silences` | which alerts a reboot silences (pure) |
 //! | `decide` | when to send which message (pure) |
 //! | `message` | its words (pure) |
 //! | `post` | what notifiers of one name tell each other |
@@ -15,16 +15,16 @@
 //! This file asks the daemon, and connects these parts.
 
 mod absence;
+mod alerts;
 mod classes;
 mod command;
 mod decide;
-mod look;
 mod message;
 mod post;
-mod reboots;
+mod silences;
+mod snapshot;
 #[cfg(test)]
 mod tests;
-mod troubles;
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher as _, RandomState};
@@ -42,22 +42,22 @@ use tokio::time::{sleep, timeout};
 
 use self::command::{Pulse, beat, send};
 use self::decide::{Memory, Settings, decide};
-use self::look::{Look, Standing};
 use self::message::Message;
 use self::post::{Board, Post};
+use self::snapshot::{Snapshot, Standing};
 use crate::api::{Endpoint, EndpointFilter, MemberFilter, ProgramReport};
 use crate::client::{Client, ClientError};
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::question;
 use crate::record::network::HOST_NETWORK;
 
-/// The pause between two looks grows with the time of a look, so that a large cluster keeps its daemon.
+/// The pause between two snapshots grows with the time of a snapshot, so that a large cluster keeps its daemon.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_FACTOR: u32 = 10;
 /// A daemon that takes longer counts as away. It may wait 2 s for its services agent.
-const LOOK_DEADLINE: Duration = Duration::from_secs(5);
-/// A finding outlasts its notifier by so many seconds. It is renewed with each look, also after a command that hangs.
+const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(5);
+/// A finding outlasts its notifier by so many seconds. It is renewed with each snapshot, also after a command that hangs.
 const FINDING_S: u32 = 60;
 /// Longest `--for` and `--repeat`.
 const PERIOD_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -77,10 +77,10 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct NotifyArgs {
-    /// Tell a trouble, and its end, when it has lasted this long
+    /// Send an alert, and its resolution, when the change has lasted this long
     #[arg(long = "for", value_name = "DURATION", default_value = "10s", value_parser = period)]
     patience: Duration,
-    /// Tell open troubles again after this time
+    /// Repeat open alerts after this time
     #[arg(long, value_name = "DURATION", default_value = "4h", value_parser = period)]
     repeat: Duration,
     /// Also send warnings, such as a service that is short of replicas, a failed update, or an expiring certificate
@@ -115,7 +115,7 @@ pub(crate) async fn run(socket: &Path, args: &NotifyArgs) -> Result<Outcome, Fai
     // The daemon may be away from the start.
     let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
     if args.test {
-        let host = ask(socket, false).await.map_or(host, |answers| answers.look.host);
+        let host = ask(socket, false).await.map_or(host, |answers| answers.snapshot.host);
         let sent = send(&args.command, &Message::test(&args.name, &host)).await;
         return sent
             .map(|()| Outcome::default())
@@ -160,7 +160,7 @@ pub(crate) async fn run(socket: &Path, args: &NotifyArgs) -> Result<Outcome, Fai
 
 struct Answers {
     client: Client,
-    look: Look,
+    snapshot: Snapshot,
     /// The posts of notifiers are among them.
     disabled: Vec<Endpoint>,
 }
@@ -170,15 +170,20 @@ async fn ask(socket: &Path, with_names: bool) -> Result<Answers, String> {
         let client = Client::connect(socket).await?;
         let status = client.status().await?;
         let standing = Standing::of(&status.findings, status.cluster.is_some());
-        let mut look =
-            Look { host: status.hostname, me: Some(status.id), standing, findings: status.findings, ..Look::default() };
+        let mut snapshot = Snapshot {
+            host: status.hostname,
+            me: Some(status.id),
+            standing,
+            findings: status.findings,
+            ..Snapshot::default()
+        };
         let mut disabled = Vec::new();
-        if look.standing.is_in_cluster() {
+        if snapshot.standing.is_in_cluster() {
             let members = client.members(&MemberFilter::default()).await?.members;
-            look.members = members.into_iter().map(|member| (member.id, member)).collect();
-            look.services = client.services_status().await?;
+            snapshot.members = members.into_iter().map(|member| (member.id, member)).collect();
+            snapshot.services = client.services_status().await?;
             if with_names {
-                look.stored_services = stored_services(&client).await?;
+                snapshot.stored_services = stored_services(&client).await?;
             }
             // Last, so that the posts are as new as can be.
             let filter = EndpointFilter {
@@ -188,11 +193,11 @@ async fn ask(socket: &Path, with_names: bool) -> Result<Answers, String> {
             };
             disabled = client.endpoints(&filter).await?.endpoints;
         }
-        Ok::<_, ClientError>(Answers { client, look, disabled })
+        Ok::<_, ClientError>(Answers { client, snapshot, disabled })
     };
-    match timeout(LOOK_DEADLINE, Box::pin(asked)).await {
+    match timeout(SNAPSHOT_DEADLINE, Box::pin(asked)).await {
         Ok(answers) => answers.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", LOOK_DEADLINE.as_secs())),
+        Err(_) => Err(format!("no answer within {} s", SNAPSHOT_DEADLINE.as_secs())),
     }
 }
 
@@ -224,18 +229,18 @@ struct Notifier<'a> {
     has_finding: bool,
 }
 
-/// Adds to a look what only the look before it can tell.
-fn continue_from(last: &Look, look: &mut Look, was_member: bool) {
-    let has_left = match look.standing {
+/// Adds to a snapshot what only the snapshot before it can tell.
+fn continue_from(last: &Snapshot, snapshot: &mut Snapshot, was_member: bool) {
+    let has_left = match snapshot.standing {
         Standing::NoCluster => was_member,
         Standing::Away(_) => last.standing == Standing::Left,
         _ => false,
     };
     if has_left {
-        look.standing = Standing::Left;
+        snapshot.standing = Standing::Left;
     }
-    if look.standing == Standing::Well && last.standing == Standing::Well {
-        look.well_for = last.well_for + look.at.saturating_sub(last.at);
+    if snapshot.standing == Standing::Well && last.standing == Standing::Well {
+        snapshot.well_for = last.well_for + snapshot.at.saturating_sub(last.at);
     }
 }
 
@@ -247,31 +252,35 @@ impl Notifier<'_> {
 
     /// Looks and sends. Returns when another notifier of this node has taken the name.
     async fn follow(mut self, socket: &Path, host: String) -> Failure {
-        let mut last = Look { host, at: self.now(), ..Look::default() };
+        let mut last = Snapshot { host, at: self.now(), ..Snapshot::default() };
         let mut was_member = false;
         while !self.board.is_superseded().await {
             let asked = Instant::now();
-            let (client, mut look, disabled) = match ask(socket, self.memory.lacks_names()).await {
-                Ok(Answers { client, look, disabled }) => (Some(client), look, disabled),
+            let (client, mut snapshot, disabled) = match ask(socket, self.memory.lacks_names()).await {
+                Ok(Answers { client, snapshot, disabled }) => (Some(client), snapshot, disabled),
                 Err(error) => {
                     if !matches!(last.standing, Standing::Away(_) | Standing::Left) {
                         warn(&format!("{error}; trying again"));
                     }
                     let standing = Standing::Away(error);
-                    (None, Look { host: last.host.clone(), me: last.me, standing, ..Look::default() }, Vec::new())
+                    (
+                        None,
+                        Snapshot { host: last.host.clone(), me: last.me, standing, ..Snapshot::default() },
+                        Vec::new(),
+                    )
                 }
             };
             let pause = asked.elapsed().saturating_mul(PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
-            look.at = self.now();
-            look.wall = unix_time();
-            look.notifier.clone_from(&self.args.name);
-            continue_from(&last, &mut look, was_member);
-            if look.standing.is_in_cluster() && !std::mem::replace(&mut was_member, true) {
-                self.memory.inherit(self.board.former(&disabled, look.me).unwrap_or_default());
+            snapshot.at = self.now();
+            snapshot.wall = unix_time();
+            snapshot.notifier.clone_from(&self.args.name);
+            continue_from(&last, &mut snapshot, was_member);
+            if snapshot.standing.is_in_cluster() && !std::mem::replace(&mut was_member, true) {
+                self.memory.inherit(self.board.former(&disabled, snapshot.me).unwrap_or_default());
             }
 
             self.check_command();
-            self.step(client.as_ref(), &look, &disabled).await;
+            self.step(client.as_ref(), &snapshot, &disabled).await;
             let is_failing = self.why_failing().is_some();
             self.pulse.send_modify(|pulse| {
                 pulse.does_daemon_answer = client.is_some();
@@ -280,7 +289,7 @@ impl Notifier<'_> {
             if let Some(client) = &client {
                 self.report(client).await;
             }
-            last = look;
+            last = snapshot;
             sleep(pause).await;
         }
         Failure::new(Exit::Failed, format!("another notifier of this node has the name {} now", self.args.name))
@@ -299,13 +308,13 @@ impl Notifier<'_> {
         self.obstacle.as_ref().or(self.error.as_ref())
     }
 
-    async fn step(&mut self, client: Option<&Client>, look: &Look, disabled: &[Endpoint]) {
-        let own = self.post(look);
-        let peers = self.board.peers(disabled, look, &own);
-        if let Some(news) = decide(&mut self.memory, self.settings, look.at, look, &peers) {
-            let message = Message::of(&news, &self.args.name, &look.host);
+    async fn step(&mut self, client: Option<&Client>, snapshot: &Snapshot, disabled: &[Endpoint]) {
+        let own = self.post(snapshot);
+        let peers = self.board.peers(disabled, snapshot, &own);
+        if let Some(news) = decide(&mut self.memory, self.settings, snapshot.at, snapshot, &peers) {
+            let message = Message::of(&news, &self.args.name, &snapshot.host);
             // A notifier that keeps failing holds no other notifier up.
-            let sending = Post { is_sending: self.why_failing().is_none(), ..self.post(look) };
+            let sending = Post { is_sending: self.why_failing().is_none(), ..self.post(snapshot) };
             let announced = async {
                 if let Some(client) = client {
                     self.board.publish(client, sending).await;
@@ -324,20 +333,20 @@ impl Notifier<'_> {
             self.error = sent.err();
         }
         if let Some(client) = client {
-            let post = self.post(look);
+            let post = self.post(snapshot);
             self.board.publish(client, post).await;
         }
     }
 
-    fn post(&self, look: &Look) -> Post {
+    fn post(&self, snapshot: &Snapshot) -> Post {
         let is_failing = self.why_failing().is_some();
-        Post { instance: self.instance, is_manager: look.is_manager(), is_failing, ..self.memory.post() }
+        Post { instance: self.instance, is_manager: snapshot.is_manager(), is_failing, ..self.memory.post() }
     }
 
     /// Makes a finding of a command that fails.
     async fn report(&mut self, client: &Client) {
         let name = &self.args.name;
-        let of_command = self.why_failing().map(|error| format!("{} ({error})", troubles::failing_command(name)));
+        let of_command = self.why_failing().map(|error| format!("{} ({error})", alerts::failing_command(name)));
         let heartbeat_error = self.pulse.borrow().heartbeat_error.clone();
         let of_heartbeat =
             heartbeat_error.map(|error| format!("the heartbeat command of 'gossipctl notify {name}' fails ({error})"));
@@ -353,6 +362,6 @@ impl Notifier<'_> {
         );
         let report = ProgramReport { what, remedy, for_s: FINDING_S };
         // A notifier that may not write has warned of that.
-        let _ = timeout(LOOK_DEADLINE, client.report_problem(&format!("notify-{name}"), &report)).await;
+        let _ = timeout(SNAPSHOT_DEADLINE, client.report_problem(&format!("notify-{name}"), &report)).await;
     }
 }

@@ -11,17 +11,17 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::alerts::Key;
 use super::classes::Kind;
-use super::look::Look;
-use super::troubles::Key;
+use super::snapshot::Snapshot;
 use crate::api::{Endpoint, EndpointSpec, LeaseRequest};
 use crate::client::{Client, ClientError};
 use crate::output::warn;
 use crate::record::NodeId;
 use crate::record::network::{EndpointState, HOST_NETWORK};
 
-/// Troubles in a post, at most: so many fit into a label. Further troubles may be told twice.
-pub(super) const TOLD_MAX: usize = 2_000;
+/// Alerts in a post, at most: so many fit into a label. Further alerts may be sent twice.
+pub(super) const SENT_MAX: usize = 2_000;
 /// Begins in a post, at most.
 pub(super) const BEGUN_MAX: usize = 100;
 /// A disk that hangs delays a message by so much.
@@ -40,12 +40,13 @@ pub(super) struct Post {
     pub is_sending: bool,
     /// The number of messages that it has sent.
     pub messages: u64,
-    /// The sorted [digests](digest) of the troubles whose begin has been told, and whose end has not.
-    pub told: Vec<u32>,
-    /// The same for the troubles of its own node. Only its next process reads them.
+    /// The sorted [digests](digest) of the alerts whose begin has been sent, and whose end has not.
+    #[serde(rename = "told")]
+    pub sent: Vec<u32>,
+    /// The same for the alerts of its own node. Only its next process reads them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<u32>,
-    /// The Unix times at which those troubles began, by their digests.
+    /// The Unix times at which those alerts began, by their digests.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub begun: BTreeMap<u32, u64>,
     /// It can check the services of containers now.
@@ -54,7 +55,7 @@ pub(super) struct Post {
     /// It, or a process before it, has checked such a service.
     #[serde(skip_serializing_if = "Not::not")]
     pub saw_services: bool,
-    /// Nodes that have announced a shutdown, each with the Unix time at which its excuse ends.
+    /// Nodes that have announced a shutdown, each with the Unix time at which its silence ends.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shutdowns: Vec<(NodeId, u64)>,
 }
@@ -91,7 +92,7 @@ pub(super) fn digest(key: &Key) -> u32 {
 
 impl Post {
     pub(super) fn lists(&self, digest: u32) -> bool {
-        self.told.binary_search(&digest).is_ok()
+        self.sent.binary_search(&digest).is_ok()
     }
 
     /// The lowest rank has the first turn. A manager comes early, as only managers know the services of containers.
@@ -126,15 +127,15 @@ impl Board {
     }
 
     /// The other notifiers among these endpoints.
-    pub(super) fn peers(&self, endpoints: &[Endpoint], look: &Look, own: &Post) -> Vec<Peer> {
+    pub(super) fn peers(&self, endpoints: &[Endpoint], snapshot: &Snapshot, own: &Post) -> Vec<Peer> {
         if self.is_forbidden {
             return Vec::new();
         }
         let mut peers = Vec::new();
         for endpoint in endpoints {
             let Some(post) = self.post_of(endpoint) else { continue };
-            let Some(me) = look.me.filter(|me| *me != endpoint.node) else { continue };
-            let is_live = look.members.get(&endpoint.node).is_some_and(|member| member.status.is_up());
+            let Some(me) = snapshot.me.filter(|me| *me != endpoint.node) else { continue };
+            let is_live = snapshot.members.get(&endpoint.node).is_some_and(|member| member.status.is_up());
             peers.push(Peer { is_ahead: post.rank(endpoint.node) < own.rank(me), is_live, post });
         }
         peers
@@ -148,7 +149,7 @@ impl Board {
         }
     }
 
-    /// Puts a post in force, unless it is. After an error, the other notifiers tell again what this one has told.
+    /// Puts a post in force, unless it is. After an error, the other notifiers tell again what this one has sent.
     pub(super) async fn publish(&mut self, client: &Client, post: Post) {
         if self.held.as_ref().is_some_and(|(held, _)| *held == post) {
             return;
@@ -189,7 +190,7 @@ mod tests {
 
     #[test]
     fn endpoint_post_and_hashes_are_those_of_the_contract() {
-        let mut told = Vec::new();
+        let mut sent = Vec::new();
         for (word, kind, id) in [
             ("node-down", Kind::NodeDown, "bj8muio9ov1wkkxg7ts1lqozc"),
             ("finding", Kind::Finding, "manager-locked"),
@@ -198,11 +199,11 @@ mod tests {
         ] {
             let hash = digest(&Key { kind, id: id.to_owned() });
             assert_eq!(hash.to_string(), contract::line(&format!("hash of {word} {id}")));
-            told.push(hash);
+            sent.push(hash);
         }
-        told.sort_unstable();
+        sent.sort_unstable();
 
-        let post = Post { instance: u64::MAX, is_manager: true, messages: 3, told, ..Post::default() };
+        let post = Post { instance: u64::MAX, is_manager: true, messages: 3, sent, ..Post::default() };
         let text = contract::line(&format!("notifier {NOTIFY_LABEL}"));
         assert_eq!(serde_json::to_string(&post).unwrap(), text);
         assert_eq!(serde_json::from_str::<Post>(&text.replace('}', r#","later":1}"#)).unwrap(), post);
@@ -225,7 +226,7 @@ mod tests {
         }
 
         let post = Post {
-            told: vec![7],
+            sent: vec![7],
             own: vec![8],
             begun: [(7, 1_800_000_000)].into(),
             sees_services: true,

@@ -6,9 +6,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::decide::{Memory, Settings, decide};
-use super::look::{Look, Standing};
 use super::message::Message;
 use super::post::{Peer, Post};
+use super::snapshot::{Snapshot, Standing};
 use crate::api::{ManagerStatus, Member, SHUTDOWN_KEY, STORAGE_KEY};
 use crate::record::{Availability, NodeId, Role, Status};
 
@@ -54,7 +54,7 @@ impl Seen<'_> {
         self.second - self.entry(name).1
     }
 
-    fn look(&self) -> Look {
+    fn snapshot(&self) -> Snapshot {
         let standing = match self.state("daemon") {
             "isolated" => Standing::Isolated,
             "unsynced" => Standing::NotSynced,
@@ -62,33 +62,33 @@ impl Seen<'_> {
             "away" => Standing::Away("refused".to_owned()),
             _ => Standing::Well,
         };
-        let mut look = Look {
+        let mut snapshot = Snapshot {
             at: clock(self.second),
             wall: clock(self.second),
             notifier: "ops".to_owned(),
             host: self.node.to_owned(),
             me: Some(id(self.node)),
             standing,
-            ..Look::default()
+            ..Snapshot::default()
         };
-        if !look.standing.is_in_cluster() {
-            return look;
+        if !snapshot.standing.is_in_cluster() {
+            return snapshot;
         }
 
         for name in NODES.into_iter().filter(|name| self.state(name) != "removed") {
-            look.members.insert(id(name), self.member(name));
+            snapshot.members.insert(id(name), self.member(name));
         }
         for (name, severity) in [("finding", "problem"), ("warning", "warning")] {
             for finding in self.state(name).split('+').filter(|finding| !["", "none"].contains(finding)) {
                 let (code, what) = finding.split_once(':').unwrap_or((finding, ""));
                 let finding =
                     json!({ "code": code, "severity": severity, "what": what.replace('_', " "), "remedy": "" });
-                look.findings.push(serde_json::from_value(finding).unwrap());
+                snapshot.findings.push(serde_json::from_value(finding).unwrap());
             }
         }
-        look.stored_services.push("shop".to_owned());
-        look.services = serde_json::from_value(self.services()).unwrap();
-        look
+        snapshot.stored_services.push("shop".to_owned());
+        snapshot.services = serde_json::from_value(self.services()).unwrap();
+        snapshot
     }
 
     fn member(&self, name: &str) -> Member {
@@ -175,12 +175,12 @@ struct Notifier {
     node: &'static str,
     memory: Memory,
     post: Post,
-    look: Look,
+    snapshot: Snapshot,
 }
 
 fn started(node: &'static str, second: u64) -> Notifier {
     let post = Post { instance: second * 1_000 + u64::from(node.as_bytes()[0]), ..Post::default() };
-    Notifier { node, memory: Memory::new(clock(second)), post, look: Look::default() }
+    Notifier { node, memory: Memory::new(clock(second)), post, snapshot: Snapshot::default() }
 }
 
 /// Each step of a story is `SECOND NAME=STATE…`. `notifier@NODE` is `absent`, `broken`, `hangs`, `runs` or `restarts`. A notifier ends with its
@@ -199,7 +199,7 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
             world.insert(name.to_owned(), (state.to_owned(), second));
         }
         changed = if step.is_some() { second } else { changed };
-        // Hours without a change need no look each second.
+        // Hours without a change need no snapshot each second.
         if second > changed + 1_000 && second % 10 != 0 {
             continue;
         }
@@ -224,10 +224,13 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
             }
 
             let seen = Seen { world: &world, node, second };
-            let mut look =
-                if step.is_some() || second == 0 { seen.look() } else { std::mem::take(&mut notifiers[place].look) };
-            if look.standing == Standing::Well {
-                look.well_for = Duration::from_secs(seen.age("daemon"));
+            let mut snapshot = if step.is_some() || second == 0 {
+                seen.snapshot()
+            } else {
+                std::mem::take(&mut notifiers[place].snapshot)
+            };
+            if snapshot.standing == Standing::Well {
+                snapshot.well_for = Duration::from_secs(seen.age("daemon"));
             }
             let rank = |notifier: &Notifier| (notifier.post.is_failing, notifier.node);
             let is_peer = |other: &&Notifier| {
@@ -235,7 +238,7 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
             };
             let peers = notifiers.iter().filter(is_peer).map(|other| Peer {
                 post: other.post.clone(),
-                is_live: look.members.get(&id(other.node)).is_some_and(|member| member.status.is_up()),
+                is_live: snapshot.members.get(&id(other.node)).is_some_and(|member| member.status.is_up()),
                 is_ahead: rank(other) < rank(&notifiers[place]),
             });
             let peers = Vec::from_iter(peers);
@@ -247,13 +250,13 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
                 speedup: 1,
             };
             let Notifier { memory, post, .. } = &mut notifiers[place];
-            if let Some(news) = decide(memory, settings, clock(second), &look, &peers) {
+            if let Some(news) = decide(memory, settings, clock(second), &snapshot, &peers) {
                 let is_delivered = seen.state("notifier") != "broken";
                 sent.push((format!("{second} {node}"), is_delivered.then(|| Message::of(&news, "", node))));
                 memory.sent(clock(second), &news, is_delivered, &peers);
             }
-            *post = Post { instance: post.instance, is_manager: look.is_manager(), ..memory.post() };
-            notifiers[place].look = look;
+            *post = Post { instance: post.instance, is_manager: snapshot.is_manager(), ..memory.post() };
+            notifiers[place].snapshot = snapshot;
         }
     }
     assert_eq!(steps.next(), None);

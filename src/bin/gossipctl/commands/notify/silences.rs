@@ -1,4 +1,4 @@
-//! Which troubles an announced shutdown excuses. Pure.
+//! Which alerts an announced shutdown excuses. Pure.
 //!
 //! It excuses its node while that is away, the registered services of that node, and the services of containers on any node that were
 //! up before it and failed while the node was away. The excuse of a service ends when the service has been up again. For a crash loop that
@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::alerts::{Alert, Key, Tasks};
 use super::classes::Kind;
-use super::look::{Look, Standing};
-use super::troubles::{Key, Tasks, Trouble};
+use super::snapshot::{Snapshot, Standing};
 use crate::api::{ContainerService, ContainerState, RegisteredState};
 use crate::record::{NodeId, Status};
 
@@ -43,7 +43,7 @@ struct Shutdown {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Reboots {
+pub(super) struct Silences {
     shutdowns: BTreeMap<NodeId, Shutdown>,
     /// The services of containers that were up when the agent last answered.
     up: Option<BTreeSet<String>>,
@@ -69,9 +69,9 @@ impl Shutdown {
         self.returned.is_none_or(|returned| now < returned + margin)
     }
 
-    fn follow_containers(&mut self, now: Duration, look: &Look) {
+    fn follow_containers(&mut self, now: Duration, snapshot: &Snapshot) {
         let is_away = self.is_away(now, LAG);
-        let Some(services) = &look.services.containers else {
+        let Some(services) = &snapshot.services.containers else {
             if is_away {
                 for effect in self.containers.iter_mut().flat_map(BTreeMap::values_mut) {
                     *effect = Effect::Unseen.max(*effect);
@@ -82,7 +82,7 @@ impl Shutdown {
 
         let all = || services.iter().map(|service| (service.name.clone(), Effect::Unseen)).collect();
         self.containers.get_or_insert_with(all).retain(|name, effect| {
-            let Some(service) = look.container(name) else { return false };
+            let Some(service) = snapshot.container(name) else { return false };
             let (next, stays) = match (*effect, is_up(service)) {
                 (Effect::Failed | Effect::Recovering, true) => (Effect::Recovering, !service.is_stable),
                 (Effect::Recovering, false) => (Effect::Recovering, true),
@@ -96,7 +96,7 @@ impl Shutdown {
     }
 }
 
-impl Reboots {
+impl Silences {
     /// The shutdowns whose time is not over, each with its end as a Unix time. The notifier of a rebooted node learns them from posts.
     pub(super) fn to_share(&self, now: Duration) -> Vec<(NodeId, u64)> {
         let current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.until);
@@ -111,9 +111,9 @@ impl Reboots {
         }
     }
 
-    /// Takes a look. `time` is `REBOOT_TIME`.
-    pub(super) fn follow(&mut self, now: Duration, look: &Look, time: Duration) {
-        for (id, member) in &look.members {
+    /// Takes a snapshot. `time` is `REBOOT_TIME`.
+    pub(super) fn follow(&mut self, now: Duration, snapshot: &Snapshot, time: Duration) {
+        for (id, member) in &snapshot.members {
             match (self.shutdowns.get_mut(id), member.is_shutting_down()) {
                 (Some(Shutdown { returned: None, .. }), true) | (None, false) => {}
                 (_, true) => {
@@ -123,7 +123,7 @@ impl Reboots {
                 }
                 // It has returned, and has failed since. A node that has not synced lists all others as down.
                 (Some(_), false) if member.status == Status::Down => {
-                    if look.standing != Standing::NotSynced {
+                    if snapshot.standing != Standing::NotSynced {
                         self.shutdowns.remove(id);
                     }
                 }
@@ -131,28 +131,28 @@ impl Reboots {
             }
         }
         // A node that stays away must not get its time again.
-        let may_be_listed = |id: &NodeId| !look.is_settled() || look.members.contains_key(id);
+        let may_be_listed = |id: &NodeId| !snapshot.is_settled() || snapshot.members.contains_key(id);
         self.shutdowns
             .retain(|id, shutdown| now < shutdown.until || (shutdown.returned.is_none() && may_be_listed(id)));
 
         for shutdown in self.shutdowns.values_mut().filter(|shutdown| now < shutdown.until) {
-            shutdown.follow_containers(now, look);
+            shutdown.follow_containers(now, snapshot);
         }
-        if let Some(services) = &look.services.containers {
+        if let Some(services) = &snapshot.services.containers {
             self.up =
                 Some(services.iter().filter(|service| is_well(service)).map(|service| service.name.clone()).collect());
         }
-        self.follow_registered(now, look);
+        self.follow_registered(now, snapshot);
     }
 
-    fn follow_registered(&mut self, now: Duration, look: &Look) {
+    fn follow_registered(&mut self, now: Duration, snapshot: &Snapshot) {
         let earlier = std::mem::take(&mut self.usable_since);
         if self.shutdowns.values().all(|shutdown| shutdown.until <= now) {
             self.proven.clear();
             return;
         }
 
-        let registered = look.services.registered.iter().flatten();
+        let registered = snapshot.services.registered.iter().flatten();
         for service in
             registered.filter(|service| matches!(service.state, RegisteredState::Ready | RegisteredState::Degraded))
         {
@@ -164,15 +164,15 @@ impl Reboots {
         }
     }
 
-    pub(super) fn excuses(&self, now: Duration, key: &Key, trouble: &Trouble) -> bool {
+    pub(super) fn covers(&self, now: Duration, key: &Key, alert: &Alert) -> bool {
         let mut current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.until);
         current.any(|(id, shutdown)| {
-            let is_its_node = trouble.nodes.contains(id);
+            let is_its_node = alert.nodes.contains(id);
             match key.kind {
-                Kind::ServiceDown if trouble.tasks.is_some() => {
+                Kind::ServiceDown if alert.tasks.is_some() => {
                     let has_failed = |excused: &BTreeMap<String, Effect>| match excused.get(&key.id) {
                         Some(Effect::Failed) => true,
-                        Some(Effect::Recovering) => trouble.tasks == Some(Tasks::StayUp),
+                        Some(Effect::Recovering) => alert.tasks == Some(Tasks::StayUp),
                         Some(Effect::NoneYet | Effect::Unseen) | None => false,
                     };
                     (is_its_node && shutdown.returned.is_none()) || shutdown.containers.as_ref().is_none_or(has_failed)

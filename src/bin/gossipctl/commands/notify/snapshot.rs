@@ -1,4 +1,4 @@
-//! One look at the daemon: its answers, and simple questions about them.
+//! One snapshot at the daemon: its answers, and simple questions about them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub(super) enum Standing {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Look {
-    /// The time of the look by the notifier's clock, which does not jump.
+pub(super) struct Snapshot {
+    /// The time of the snapshot by the notifier's clock, which does not jump.
     pub at: Duration,
     /// The same as a Unix time, by the clock of the daemon's timestamps.
     pub wall: Duration,
@@ -87,7 +87,7 @@ pub(super) fn mentions(text: &str, member: &Member) -> bool {
     words.any(|word| word.trim_end_matches('.') == host)
 }
 
-impl Look {
+impl Snapshot {
     /// Whether the daemon lists all members.
     pub(super) fn is_settled(&self) -> bool {
         self.well_for >= SETTLED
@@ -129,7 +129,7 @@ impl Look {
         all.get(all.binary_search_by(|service| service.name.as_str().cmp(name)).ok()?)
     }
 
-    /// The time so many seconds before this look, by the notifier's clock.
+    /// The time so many seconds before this snapshot, by the notifier's clock.
     pub(super) const fn seconds_ago(&self, seconds: u64) -> Duration {
         self.at.saturating_sub(Duration::from_secs(seconds))
     }

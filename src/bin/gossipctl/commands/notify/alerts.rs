@@ -1,10 +1,10 @@
-//! Which troubles a look shows. A *trouble* is the cause of an alert: an outage or a warning, as `classes` decides. Pure.
+//! Which alerts a snapshot shows. An alert is an outage or a warning, as `classes` decides. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::classes::{self, Class, Kind, Source, Via};
-use super::look::{Look, Standing, host_of, is_absent, is_drained, is_off, mentions};
+use super::snapshot::{Snapshot, Standing, host_of, is_absent, is_drained, is_off, mentions};
 use crate::api::{
     ContainerState, Finding, FindingCode, Member, RegisteredService, RegisteredState, ServiceRow, ServiceState,
 };
@@ -23,7 +23,7 @@ const CANNOT_CHECK: &str = "cannot check the Docker services";
 const CANNOT_STORE: &str = "cannot write to its disk";
 const SHORT: &str = "is short of replicas";
 
-/// Names a trouble on all nodes.
+/// Names an alert on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub kind: Kind,
@@ -32,7 +32,7 @@ pub(super) struct Key {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Trouble {
+pub(super) struct Alert {
     pub name: String,
     /// What a message says of the name, such as `is down`.
     pub predicate: String,
@@ -57,10 +57,10 @@ pub(super) enum Tasks {
     StayUp,
 }
 
-/// A look, with what the notifier knows beside it.
+/// A snapshot, with what the notifier knows beside it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct View<'a> {
-    pub look: &'a Look,
+    pub snapshot: &'a Snapshot,
     pub wants_warnings: bool,
     /// This notifier could check services of containers earlier.
     pub saw_services: bool,
@@ -68,7 +68,7 @@ pub(super) struct View<'a> {
     pub is_watched_elsewhere: bool,
 }
 
-type Troubles = BTreeMap<Key, Trouble>;
+type Alerts = BTreeMap<Key, Alert>;
 
 /// The beginning of the report about a command that fails.
 pub(super) fn failing_command(notifier: &str) -> String {
@@ -90,7 +90,7 @@ impl Key {
     }
 }
 
-impl Trouble {
+impl Alert {
     fn new(name: &str, predicate: &str, detail: &str) -> Self {
         Self { name: name.to_owned(), predicate: predicate.to_owned(), detail: detail.to_owned(), ..Self::default() }
     }
@@ -98,15 +98,15 @@ impl Trouble {
 
 impl View<'_> {
     /// What is wrong now.
-    pub(super) fn troubles(&self) -> Troubles {
-        let mut all = Troubles::new();
+    pub(super) fn alerts(&self) -> Alerts {
+        let mut all = Alerts::new();
         self.add_daemon(&mut all);
         self.add_findings(&mut all);
         // A node that has not synced lists all its former members as down.
-        if matches!(self.look.standing, Standing::Well | Standing::Isolated) {
+        if matches!(self.snapshot.standing, Standing::Well | Standing::Isolated) {
             self.add_nodes(&mut all);
         }
-        if self.look.standing == Standing::Well {
+        if self.snapshot.standing == Standing::Well {
             self.add_blind_manager(&mut all);
             self.add_rows(&mut all);
             self.add_containers(&mut all);
@@ -122,31 +122,28 @@ impl View<'_> {
         all
     }
 
-    /// The troubles that this node, its members and its services could have. A post has only hashes, and these give them their names.
-    pub(super) fn possible_troubles(&self) -> Troubles {
-        let look = self.look;
-        let mut all = Troubles::new();
+    /// The alerts that this node, its members and its services could have. A post has only hashes, and these give them their names.
+    pub(super) fn possible_alerts(&self) -> Alerts {
+        let snapshot = self.snapshot;
+        let mut all = Alerts::new();
         all.insert(Key::new(Kind::Daemon, ""), self.of_own_node("does not work", ""));
         all.insert(Key::new(Kind::ServicesUnknown, ""), self.of_own_node(CANNOT_CHECK, ""));
         all.insert(Key::new(Kind::ServicesUnwatched, ""), self.unwatched(""));
         all.extend(classes::codes().filter_map(|(code, class)| self.of_finding(code, class, "")));
-        for member in look.members.values() {
+        for member in snapshot.members.values() {
             all.insert(Key::new(Kind::NodeDown, member.id.to_string()), of_member(member, "is down", ""));
             all.insert(Key::new(Kind::NodeStorage, member.id.to_string()), of_member(member, CANNOT_STORE, ""));
         }
 
-        for name in &look.stored_services {
+        for name in &snapshot.stored_services {
             for kind in [Kind::ServiceDown, Kind::ServiceShort, Kind::UpdateFailed] {
-                let trouble = Trouble { tasks: Some(Tasks::StayUp), ..Trouble::new(name, "is down", "") };
-                all.insert(Key::new(kind, name), trouble);
+                let alert = Alert { tasks: Some(Tasks::StayUp), ..Alert::new(name, "is down", "") };
+                all.insert(Key::new(kind, name), alert);
             }
         }
-        for RegisteredService { name, failed, .. } in look.services.registered.iter().flatten() {
+        for RegisteredService { name, failed, .. } in snapshot.services.registered.iter().flatten() {
             for kind in [Kind::ServiceDown, Kind::ServiceShort, Kind::ServiceGone] {
-                all.insert(
-                    Key::new(kind, name),
-                    Trouble { nodes: failed.clone(), ..Trouble::new(name, "is down", "") },
-                );
+                all.insert(Key::new(kind, name), Alert { nodes: failed.clone(), ..Alert::new(name, "is down", "") });
             }
         }
         all.retain(|key, _| self.wants_warnings || !key.kind.is_warning());
@@ -155,23 +152,23 @@ impl View<'_> {
 
     /// The outages that this node does not show, though another node may be right about them.
     pub(super) fn doubtful(&self) -> impl Iterator<Item = Key> {
-        let suspects = self.look.members.values().filter(|member| member.status == Status::Suspect);
-        let containers = self.look.services.containers.iter().flatten();
+        let suspects = self.snapshot.members.values().filter(|member| member.status == Status::Suspect);
+        let containers = self.snapshot.services.containers.iter().flatten();
         let unstable = containers.filter(|service| !service.is_stable && service.state != ContainerState::Exempt);
         let nodes = suspects.map(|member| Key::new(Kind::NodeDown, member.id.to_string()));
         nodes.chain(unstable.map(|service| Key::new(Kind::ServiceDown, &service.name)))
     }
 
-    fn of_own_node(&self, predicate: &str, detail: &str) -> Trouble {
-        Trouble {
-            nodes: Vec::from_iter(self.look.me),
+    fn of_own_node(&self, predicate: &str, detail: &str) -> Alert {
+        Alert {
+            nodes: Vec::from_iter(self.snapshot.me),
             is_own: true,
-            ..Trouble::new(&self.look.host, predicate, detail)
+            ..Alert::new(&self.snapshot.host, predicate, detail)
         }
     }
 
-    fn add_daemon(&self, all: &mut Troubles) {
-        let (id, predicate, detail) = match &self.look.standing {
+    fn add_daemon(&self, all: &mut Alerts) {
+        let (id, predicate, detail) = match &self.snapshot.standing {
             Standing::Well => return,
             Standing::Isolated => ("", "is isolated", "it hears no other node"),
             Standing::NotSynced => ("", "has not synced", "it has reached no other node since its start"),
@@ -184,87 +181,87 @@ impl View<'_> {
     }
 
     /// `None`: it is not sent as a finding.
-    fn of_finding(&self, code: FindingCode, class: Class, what: &str) -> Option<(Key, Trouble)> {
+    fn of_finding(&self, code: FindingCode, class: Class, what: &str) -> Option<(Key, Alert)> {
         let (kind, via, verb) = match class {
             Class::Ignored(_) | Class::Outage(Via::Rule(_)) | Class::Warning(Via::Rule(_)) => return None,
             Class::Outage(via) => (Kind::Finding, via, "found"),
             Class::Warning(via) => (Kind::FindingWarning, via, "reported"),
         };
-        let trouble = Trouble {
+        let alert = Alert {
             name: code.word().to_owned(),
             is_own: via != Via::Cluster,
             is_consequence: kind.is_warning() && via != Via::Own && self.follows_from_absent_node(code, what),
-            ..self.of_own_node(&format!("is {verb} on {}", self.look.host), what)
+            ..self.of_own_node(&format!("is {verb} on {}", self.snapshot.host), what)
         };
-        Some((Key::new(kind, code.word()), trouble))
+        Some((Key::new(kind, code.word()), alert))
     }
 
-    fn add_findings(&self, all: &mut Troubles) {
-        for finding in &self.look.findings {
-            let Some((key, mut trouble)) = self.of_finding(finding.code, classes::of_finding(finding), &finding.what)
+    fn add_findings(&self, all: &mut Alerts) {
+        for finding in &self.snapshot.findings {
+            let Some((key, mut alert)) = self.of_finding(finding.code, classes::of_finding(finding), &finding.what)
             else {
                 continue;
             };
-            if !trouble.is_own && self.look.standing != Standing::Well {
+            if !alert.is_own && self.snapshot.standing != Standing::Well {
                 continue;
             }
 
             if finding.code == FindingCode::ManagersDown {
                 let Some(manager) = self.last_manager_without_alert() else { continue };
-                trouble.nodes = vec![manager.id];
-                trouble.begun = self.look.time_of(&manager.since);
+                alert.nodes = vec![manager.id];
+                alert.begun = self.snapshot.time_of(&manager.since);
             }
             if finding.code == FindingCode::ProgramReport {
-                trouble.detail = self.further_reports(finding);
-                if trouble.detail.is_empty() {
+                alert.detail = self.further_reports(finding);
+                if alert.detail.is_empty() {
                     continue;
                 }
             }
-            all.insert(key, trouble);
+            all.insert(key, alert);
         }
     }
 
     /// The manager that failed last, unless it has an alert of its own, or one that failed with it has.
     fn last_manager_without_alert(&self) -> Option<&Member> {
-        let failed_at = |manager: &Member| self.look.time_of(&manager.since).unwrap_or_default();
-        let last = self.look.managers().max_by_key(|manager| failed_at(manager))?;
+        let failed_at = |manager: &Member| self.snapshot.time_of(&manager.since).unwrap_or_default();
+        let last = self.snapshot.managers().max_by_key(|manager| failed_at(manager))?;
         let has_alert = |manager: &Member| !is_drained(manager) && failed_at(manager) + TOGETHER >= failed_at(last);
-        (!self.look.managers().any(has_alert)).then_some(last)
+        (!self.snapshot.managers().any(has_alert)).then_some(last)
     }
 
     /// `program-report` joins all reports. Those of the services agent have findings of their own, and a notifier whose command fails
     /// cannot send that.
     fn further_reports(&self, reports: &Finding) -> String {
-        let others = self.look.findings.iter().filter(|finding| finding.code != reports.code);
+        let others = self.snapshot.findings.iter().filter(|finding| finding.code != reports.code);
         let duplicates: BTreeSet<_> = others.flat_map(|finding| finding.what.split("; ")).collect();
-        let own = failing_command(&self.look.notifier);
+        let own = failing_command(&self.snapshot.notifier);
         let further = reports.what.split("; ").filter(|part| !duplicates.contains(part) && !part.starts_with(&own));
         Vec::from_iter(further).join("; ")
     }
 
-    /// A drain only explains trouble with tasks, and with the work on its machine. Many clusters keep a manager drained for good, and its
+    /// A drain only explains problems with tasks, and with the work on its machine. Many clusters keep a manager drained for good, and its
     /// broken link or missing data must not stay silent.
     fn follows_from_absent_node(&self, code: FindingCode, what: &str) -> bool {
         use FindingCode::{MembersFlapping, NetworkTrouble, ServiceTrouble, VolumeTrouble};
         if matches!(code, MembersFlapping | NetworkTrouble | ServiceTrouble | VolumeTrouble) {
             return self.mentions_absent_node(what);
         }
-        self.look.members.values().any(|member| is_off(member) && mentions(what, member))
+        self.snapshot.members.values().any(|member| is_off(member) && mentions(what, member))
     }
 
     fn mentions_absent_node(&self, text: &str) -> bool {
-        self.look.members.values().any(|member| is_absent(member) && mentions(text, member))
+        self.snapshot.members.values().any(|member| is_absent(member) && mentions(text, member))
     }
 
-    fn add_nodes(&self, all: &mut Troubles) {
-        let look = self.look;
-        let suspects = look.members.values().filter(|member| member.status == Status::Suspect).count();
+    fn add_nodes(&self, all: &mut Alerts) {
+        let snapshot = self.snapshot;
+        let suspects = snapshot.members.values().filter(|member| member.status == Status::Suspect).count();
         let stays_suspect = |member: &Member| {
-            let Some(finding) = look.finding(FindingCode::MembersSuspect) else { return false };
+            let Some(finding) = snapshot.finding(FindingCode::MembersSuspect) else { return false };
             member.status == Status::Suspect && (suspects > SUSPECTS_NAMED_MAX || mentions(&finding.what, member))
         };
 
-        for member in look.members.values() {
+        for member in snapshot.members.values() {
             if !is_drained(member) && (member.status == Status::Down || stays_suspect(member)) {
                 let detail = match member.status {
                     _ if member.is_shutting_down() => "it has shut down, and has not returned",
@@ -273,49 +270,48 @@ impl View<'_> {
                     }
                     _ => "",
                 };
-                let trouble = Trouble { begun: look.time_of(&member.since), ..of_member(member, "is down", detail) };
-                all.insert(Key::new(Kind::NodeDown, member.id.to_string()), trouble);
+                let alert = Alert { begun: snapshot.time_of(&member.since), ..of_member(member, "is down", detail) };
+                all.insert(Key::new(Kind::NodeDown, member.id.to_string()), alert);
             }
 
             // The own node has the finding `storage`.
-            let is_other = Some(member.id) != look.me && look.standing == Standing::Well;
+            let is_other = Some(member.id) != snapshot.me && snapshot.standing == Standing::Well;
             if is_other && member.status.is_up() && member.cannot_store() {
-                let trouble =
-                    of_member(member, CANNOT_STORE, "it may be full; 'gossipctl status' there names the error");
-                all.insert(Key::new(Kind::NodeStorage, member.id.to_string()), trouble);
+                let alert = of_member(member, CANNOT_STORE, "it may be full; 'gossipctl status' there names the error");
+                all.insert(Key::new(Kind::NodeStorage, member.id.to_string()), alert);
             }
         }
     }
 
-    fn unwatched(&self, reason: &str) -> Trouble {
+    fn unwatched(&self, reason: &str) -> Alert {
         // A manager that reboots may be the one that watches them.
-        let nodes = self.look.managers().map(|manager| manager.id).collect();
-        Trouble {
+        let nodes = self.snapshot.managers().map(|manager| manager.id).collect();
+        Alert {
             nodes,
-            ..Trouble::new(&self.look.host, CANNOT_CHECK, &format!("no other notifier can either; {reason}"))
+            ..Alert::new(&self.snapshot.host, CANNOT_CHECK, &format!("no other notifier can either; {reason}"))
         }
     }
 
-    fn add_blind_manager(&self, all: &mut Troubles) {
-        let look = self.look;
-        let Some(reason) = &look.services.unknown else { return };
+    fn add_blind_manager(&self, all: &mut Alerts) {
+        let snapshot = self.snapshot;
+        let Some(reason) = &snapshot.services.unknown else { return };
         let is_locked =
-            look.finding(FindingCode::ManagerLocked).is_some_and(|locked| locked.what.contains("this node"));
-        if !look.is_manager() || is_locked {
+            snapshot.finding(FindingCode::ManagerLocked).is_some_and(|locked| locked.what.contains("this node"));
+        if !snapshot.is_manager() || is_locked {
             return;
         }
 
         if self.saw_services && !self.is_watched_elsewhere {
             all.insert(Key::new(Kind::ServicesUnwatched, ""), self.unwatched(reason));
         } else {
-            let is_consequence = look.me.and_then(|me| look.members.get(&me)).is_some_and(is_absent);
-            let trouble = Trouble { is_consequence, ..self.of_own_node(CANNOT_CHECK, reason) };
-            all.insert(Key::new(Kind::ServicesUnknown, ""), trouble);
+            let is_consequence = snapshot.me.and_then(|me| snapshot.members.get(&me)).is_some_and(is_absent);
+            let alert = Alert { is_consequence, ..self.of_own_node(CANNOT_CHECK, reason) };
+            all.insert(Key::new(Kind::ServicesUnknown, ""), alert);
         }
     }
 
-    fn add_rows(&self, all: &mut Troubles) {
-        for row in &self.look.services.rows {
+    fn add_rows(&self, all: &mut Alerts) {
+        for row in &self.snapshot.services.rows {
             let Some(kind) = classes::rule(Source::State(row.state.word())) else { continue };
             let predicate = match row.state {
                 // A service that wants no task lacks nothing.
@@ -326,24 +322,24 @@ impl View<'_> {
                 _ => "is not as wanted",
             };
 
-            let registered = self.look.registered(&row.name).filter(|_| kind == Kind::ServiceDown);
+            let registered = self.snapshot.registered(&row.name).filter(|_| kind == Kind::ServiceDown);
             let nodes = registered.map(|service| service.failed.clone()).unwrap_or_default();
             let has_failed_by_itself = matches!(row.state, ServiceState::Paused | ServiceState::RolledBack);
-            let trouble = Trouble {
-                begun: Some(self.look.seconds_ago(row.for_s)),
+            let alert = Alert {
+                begun: Some(self.snapshot.seconds_ago(row.for_s)),
                 tasks: nodes.is_empty().then_some(Tasks::Serve),
                 nodes,
                 is_consequence: kind.is_warning() && !has_failed_by_itself && self.lacks_absent_node(row),
-                ..Trouble::new(&row.name, predicate, &row.what)
+                ..Alert::new(&row.name, predicate, &row.what)
             };
-            all.insert(Key::new(kind, &row.name), trouble);
+            all.insert(Key::new(kind, &row.name), alert);
         }
     }
 
     /// Whether a service is short or stuck because a node is down, drained or rebooting.
     fn lacks_absent_node(&self, row: &ServiceRow) -> bool {
-        let look = self.look;
-        let is_waiting = look.container(&row.name).is_some_and(|service| service.waiting.is_some());
+        let snapshot = self.snapshot;
+        let is_waiting = snapshot.container(&row.name).is_some_and(|service| service.waiting.is_some());
         if is_waiting || row.finding == Some(FindingCode::MembersDown) || self.mentions_absent_node(&row.what) {
             return true;
         }
@@ -351,26 +347,26 @@ impl View<'_> {
         // Many clusters keep a manager drained for good. That does not explain a replica that finds no node weeks later.
         let has_taken_room = |member: &Member| {
             let drain = member.spec.iter().find(|setting| setting.field == "availability" && is_drained(member));
-            match drain.and_then(|drain| look.time_of(&drain.at)) {
-                Some(drained) => drained.abs_diff(look.seconds_ago(row.for_s)) <= NEAR_DRAIN,
+            match drain.and_then(|drain| snapshot.time_of(&drain.at)) {
+                Some(drained) => drained.abs_diff(snapshot.seconds_ago(row.for_s)) <= NEAR_DRAIN,
                 None => true,
             }
         };
         row.what.contains("no suitable node")
-            && look.members.values().any(|member| is_absent(member) && has_taken_room(member))
+            && snapshot.members.values().any(|member| is_absent(member) && has_taken_room(member))
     }
 
     /// Outages that have no row `down`, or not yet. They have its key, so that row adds no second alert.
-    fn add_containers(&self, all: &mut Troubles) {
-        for service in self.look.services.containers.iter().flatten() {
+    fn add_containers(&self, all: &mut Alerts) {
+        for service in self.snapshot.services.containers.iter().flatten() {
             if let Some(crash_loop) = &service.crash_loop
                 && let Some(kind) = classes::rule(Source::State("crash_loop"))
             {
-                let crashing = Trouble::new(&service.name, "is crashing again and again", &crash_loop.what);
-                let trouble = all.entry(Key::new(kind, &service.name)).or_insert(crashing);
-                let begun = self.look.seconds_ago(crash_loop.for_s);
-                trouble.begun = Some(trouble.begun.map_or(begun, |other| other.min(begun)));
-                trouble.tasks = Some(Tasks::StayUp);
+                let crashing = Alert::new(&service.name, "is crashing again and again", &crash_loop.what);
+                let alert = all.entry(Key::new(kind, &service.name)).or_insert(crashing);
+                let begun = self.snapshot.seconds_ago(crash_loop.for_s);
+                alert.begun = Some(alert.begun.map_or(begun, |other| other.min(begun)));
+                alert.tasks = Some(Tasks::StayUp);
             }
 
             if let Some(waiting) = service.waiting.as_ref().filter(|waiting| waiting.is_outage)
@@ -379,10 +375,10 @@ impl View<'_> {
                 // Without the alert of a node, such as a drained one, the service has its usual minute.
                 let has_alert = |node: &NodeId| all.contains_key(&Key::new(Kind::NodeDown, node.to_string()));
                 if waiting.nodes.iter().any(has_alert) {
-                    let down = Trouble {
-                        begun: Some(self.look.seconds_ago(waiting.for_s)),
+                    let down = Alert {
+                        begun: Some(self.snapshot.seconds_ago(waiting.for_s)),
                         tasks: Some(Tasks::Serve),
-                        ..Trouble::new(&service.name, "is down", &waiting.what)
+                        ..Alert::new(&service.name, "is down", &waiting.what)
                     };
                     all.entry(Key::new(kind, &service.name)).or_insert(down).nodes.clone_from(&waiting.nodes);
                 }
@@ -390,29 +386,28 @@ impl View<'_> {
         }
     }
 
-    fn add_registered(&self, all: &mut Troubles) {
-        let look = self.look;
+    fn add_registered(&self, all: &mut Alerts) {
+        let snapshot = self.snapshot;
         if let Some(kind) = classes::rule(Source::State("gone")) {
-            for gone in &look.services.gone {
-                let begun = Some(look.seconds_ago(gone.for_s));
-                let trouble =
-                    Trouble { begun, nodes: vec![gone.node], ..Trouble::new(&gone.name, "is gone", &gone.what) };
-                all.insert(Key::new(kind, &gone.name), trouble);
+            for gone in &snapshot.services.gone {
+                let begun = Some(snapshot.seconds_ago(gone.for_s));
+                let alert = Alert { begun, nodes: vec![gone.node], ..Alert::new(&gone.name, "is gone", &gone.what) };
+                all.insert(Key::new(kind, &gone.name), alert);
             }
         }
 
         let Some(kind) = classes::rule(Source::State("degraded")) else { return };
-        let registered = look.services.registered.iter().flatten();
+        let registered = snapshot.services.registered.iter().flatten();
         for service in registered.filter(|service| service.state == RegisteredState::Degraded) {
-            let failed = service.failed.iter().filter_map(|node| look.members.get(node));
+            let failed = service.failed.iter().filter_map(|node| snapshot.members.get(node));
             let hosts = Vec::from_iter(failed.filter(|member| !is_absent(member)).map(host_of));
             let detail = format!("its check fails on {}", hosts.join(", "));
-            let trouble = Trouble { is_consequence: hosts.is_empty(), ..Trouble::new(&service.name, SHORT, &detail) };
-            all.entry(Key::new(kind, &service.name)).or_insert(trouble);
+            let alert = Alert { is_consequence: hosts.is_empty(), ..Alert::new(&service.name, SHORT, &detail) };
+            all.entry(Key::new(kind, &service.name)).or_insert(alert);
         }
     }
 }
 
-fn of_member(member: &Member, predicate: &str, detail: &str) -> Trouble {
-    Trouble { nodes: vec![member.id], ..Trouble::new(&host_of(member), predicate, detail) }
+fn of_member(member: &Member, predicate: &str, detail: &str) -> Alert {
+    Alert { nodes: vec![member.id], ..Alert::new(&host_of(member), predicate, detail) }
 }
