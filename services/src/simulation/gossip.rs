@@ -458,7 +458,7 @@ impl Socket {
         sleep(Duration::from_millis(1)).await;
         let answer = match &mut self.world.lock().machines[self.machine].gossipd {
             daemon if daemon.is_running => request(daemon),
-            _ => Err(ClientError::Protocol("gossipd does not run".to_owned())),
+            _ => Err(ClientError::Disconnected("gossipd does not run".to_owned())),
         };
         sleep(Duration::from_millis(1)).await;
         answer

@@ -84,7 +84,9 @@ impl From<ClientError> for Failure {
             ClientError::Connect { .. } | ClientError::Timeout { .. } => {
                 Self::new(Exit::Unreachable, error.to_string())
             }
-            ClientError::Protocol(_) => Self::new(Exit::Failed, error.to_string()),
+            ClientError::Disconnected(_) | ClientError::InvalidResponse(_) | ClientError::InvalidRequest(_) => {
+                Self::new(Exit::Failed, error.to_string())
+            }
         }
     }
 }
@@ -283,7 +285,7 @@ mod tests {
             ClientError::Connect { path: path.clone(), error: io::ErrorKind::NotFound.into(), hint: "h".into() };
         assert_eq!(Failure::from(connect).exit, Exit::Unreachable);
         assert_eq!(Failure::from(ClientError::Timeout { path, after: Duration::ZERO }).exit, Exit::Unreachable);
-        assert_eq!(Failure::from(ClientError::Protocol("x".into())).exit, Exit::Failed);
+        assert_eq!(Failure::from(ClientError::Disconnected("x".into())).exit, Exit::Failed);
     }
 
     #[test]

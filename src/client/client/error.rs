@@ -26,10 +26,17 @@ pub enum ClientError {
     /// says otherwise.
     #[error(transparent)]
     Problem(#[from] Problem),
-    /// The connection broke, or the response is not valid: the daemon was stopped, has another version, or another
-    /// program listens on the socket. The daemon may have carried out the request.
+    /// The connection broke or fell silent, or the daemon closed a stream: it was stopped, or its node has left the cluster. The daemon
+    /// may have carried out the request. A new connection can help.
     #[error("{0}")]
-    Protocol(String),
+    Disconnected(String),
+    /// The response is not valid: the daemon has another version, or another program listens on the socket. The daemon may have
+    /// carried out the request. The same request will probably fail again.
+    #[error("{0}")]
+    InvalidResponse(String),
+    /// The request cannot be encoded, so it was not sent.
+    #[error("{0}")]
+    InvalidRequest(String),
     /// The daemon did not answer in time: it hangs, or it waits for other nodes. It may still carry out the request.
     #[error("the daemon at {} has not answered within {} s; the request may still be carried out", path.display(), after.as_secs_f32())]
     Timeout {

@@ -29,7 +29,7 @@ impl Client {
         let mut leadership = Leadership { lines, term };
         match leadership.line().await? {
             Some(LeaderLine::Leading { .. }) => Ok(leadership),
-            _ => Err(ClientError::Protocol(format!("unexpected response to {target}"))),
+            _ => Err(ClientError::InvalidResponse(format!("unexpected response to {target}"))),
         }
     }
 }
@@ -50,9 +50,9 @@ impl Leadership {
                 Ok(line) => match line? {
                     Some(LeaderLine::Superseded { .. }) => return Ok(()),
                     Some(_) => {}
-                    None => return Err(ClientError::Protocol("the daemon has ended the leadership".to_owned())),
+                    None => return Err(ClientError::Disconnected("the daemon has ended the leadership".to_owned())),
                 },
-                Err(_) => return Err(ClientError::Protocol("no heartbeat from the daemon".to_owned())),
+                Err(_) => return Err(ClientError::Disconnected("no heartbeat from the daemon".to_owned())),
             }
         }
     }
@@ -61,6 +61,6 @@ impl Leadership {
         let Some(line) = self.lines.next().await? else { return Ok(None) };
         serde_json::from_slice(&line)
             .map(Some)
-            .map_err(|error| ClientError::Protocol(format!("invalid line from the daemon: {error}")))
+            .map_err(|error| ClientError::InvalidResponse(format!("invalid line from the daemon: {error}")))
     }
 }

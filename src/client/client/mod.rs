@@ -442,7 +442,7 @@ impl Client {
         ]);
         let lines = self.text(&format!("/v1/history{query}")).await?;
         let entries: Result<_, _> = lines.lines().map(serde_json::from_str).collect();
-        entries.map_err(|error| ClientError::Protocol(format!("invalid line from the daemon: {error}")))
+        entries.map_err(|error| ClientError::InvalidResponse(format!("invalid line from the daemon: {error}")))
     }
 
     /// Returns the `OpenAPI` document of the API, as JSON text.
@@ -503,7 +503,7 @@ impl Client {
         deadline: Duration,
     ) -> Result<T, ClientError> {
         let body = serde_json::to_vec(body)
-            .map_err(|error| ClientError::Protocol(format!("cannot write the request to {target}: {error}")))?;
+            .map_err(|error| ClientError::InvalidRequest(format!("cannot write the request to {target}: {error}")))?;
         self.send(method, target, Some(body), deadline).await?.json(target)
     }
 
@@ -514,7 +514,7 @@ impl Client {
         body: &impl Serialize,
         after: Duration,
     ) -> Result<LineStream, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| ClientError::Protocol(error.to_string()))?;
+        let body = serde_json::to_vec(body).map_err(|error| ClientError::InvalidRequest(error.to_string()))?;
         self.within(after, transport::open_stream(&self.server, Method::POST, target, Some(body), self.limits)).await
     }
 

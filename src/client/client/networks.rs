@@ -231,7 +231,7 @@ impl Client {
         let mut lease = EndpointLease { lines, endpoints: Vec::new() };
         match lease.line().await? {
             Some(LeaseLine::Leased { endpoints }) => Ok(EndpointLease { endpoints, ..lease }),
-            _ => Err(ClientError::Protocol(format!("unexpected response to {target}"))),
+            _ => Err(ClientError::InvalidResponse(format!("unexpected response to {target}"))),
         }
     }
 
@@ -294,9 +294,9 @@ impl EndpointLease {
                 Ok(line) => match line? {
                     Some(LeaseLine::Superseded) => return Ok(()),
                     Some(_) => {}
-                    None => return Err(ClientError::Protocol("the daemon has ended the lease".to_owned())),
+                    None => return Err(ClientError::Disconnected("the daemon has ended the lease".to_owned())),
                 },
-                Err(_) => return Err(ClientError::Protocol("no heartbeat from the daemon".to_owned())),
+                Err(_) => return Err(ClientError::Disconnected("no heartbeat from the daemon".to_owned())),
             }
         }
     }
@@ -305,7 +305,7 @@ impl EndpointLease {
         let Some(line) = self.lines.next().await? else { return Ok(None) };
         serde_json::from_slice(&line)
             .map(Some)
-            .map_err(|error| ClientError::Protocol(format!("invalid line from the daemon: {error}")))
+            .map_err(|error| ClientError::InvalidResponse(format!("invalid line from the daemon: {error}")))
     }
 }
 

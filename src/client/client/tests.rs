@@ -14,8 +14,10 @@ async fn client(fake: &FakeDaemon) -> Client {
 }
 
 fn protocol(error: ClientError) -> String {
+    const CLOSED: &str = "the daemon closed the connection without a complete response";
     match error {
-        ClientError::Protocol(text) => text,
+        ClientError::Disconnected(text) if text == CLOSED => text,
+        ClientError::InvalidResponse(text) if text != CLOSED => text,
         other => panic!("{other:?}"),
     }
 }

@@ -80,13 +80,13 @@ impl RawResponse {
     pub(super) fn json<T: DeserializeOwned>(self, target: &str) -> Result<T, ClientError> {
         let body = self.success(target)?;
         serde_json::from_slice(&body)
-            .map_err(|error| ClientError::Protocol(format!("invalid response to {target}: {error}")))
+            .map_err(|error| ClientError::InvalidResponse(format!("invalid response to {target}: {error}")))
     }
 
     /// Returns the text of a successful response.
     pub(super) fn text(self, target: &str) -> Result<String, ClientError> {
         String::from_utf8(self.success(target)?.into())
-            .map_err(|_| ClientError::Protocol(format!("invalid response to {target}: not UTF-8 text")))
+            .map_err(|_| ClientError::InvalidResponse(format!("invalid response to {target}: not UTF-8 text")))
     }
 
     fn success(self, target: &str) -> Result<Bytes, ClientError> {
@@ -98,7 +98,7 @@ impl RawResponse {
             Err(_) => {
                 let status = self.status.as_u16();
                 let body = excerpt(&self.body);
-                Err(ClientError::Protocol(format!("unexpected response to {target}: status {status}, {body}")))
+                Err(ClientError::InvalidResponse(format!("unexpected response to {target}: status {status}, {body}")))
             }
         }
     }
@@ -153,7 +153,7 @@ pub(super) async fn upgrade(
             return hyper::upgrade::on(response).await.map(TokioIo::new).map_err(|error| connection_error(&error));
         }
         read_response(response, limit).await?.success(target)?;
-        Err(ClientError::Protocol(format!("unexpected response to {target}: no upgrade")))
+        Err(ClientError::InvalidResponse(format!("unexpected response to {target}: no upgrade")))
     });
     tokio::select! {
         biased;
@@ -181,7 +181,7 @@ impl Server {
         }
         request
             .body(Full::new(Bytes::from(body.unwrap_or_default())))
-            .map_err(|error| ClientError::Protocol(format!("cannot write the request to {target}: {error}")))
+            .map_err(|error| ClientError::InvalidRequest(format!("cannot write the request to {target}: {error}")))
     }
 }
 
@@ -242,7 +242,7 @@ pub(super) async fn open_stream(
     };
     match response?.success(target) {
         Err(error) => Err(error),
-        Ok(_) => Err(ClientError::Protocol(format!("unexpected response to {target}: not a stream"))),
+        Ok(_) => Err(ClientError::InvalidResponse(format!("unexpected response to {target}: not a stream"))),
     }
 }
 
@@ -259,13 +259,15 @@ impl LineStream {
             self.searched = self.buffer.len();
             if self.searched > self.line_bytes_max {
                 let limit = self.line_bytes_max;
-                return Err(ClientError::Protocol(format!("a line from the daemon is longer than {limit} bytes")));
+                return Err(ClientError::InvalidResponse(format!(
+                    "a line from the daemon is longer than {limit} bytes"
+                )));
             }
             match poll_fn(|context| self.poll_frame(context)).await {
                 Some(Ok(frame)) => self.buffer.extend(frame.into_data().ok()),
                 None if self.buffer.is_empty() => return Ok(None),
                 None | Some(Err(_)) => {
-                    return Err(ClientError::Protocol("the connection to the daemon broke".to_owned()));
+                    return Err(ClientError::Disconnected("the connection to the daemon broke".to_owned()));
                 }
             }
         }
@@ -296,7 +298,7 @@ impl LineStream {
 }
 
 async fn read_response(response: Response<Incoming>, limit: usize) -> Result<RawResponse, ClientError> {
-    let too_large = || ClientError::Protocol(format!("the daemon's response is larger than {limit} bytes"));
+    let too_large = || ClientError::InvalidResponse(format!("the daemon's response is larger than {limit} bytes"));
     let (parts, body) = response.into_parts();
     if body.size_hint().lower() > u64::try_from(limit).unwrap_or(u64::MAX) {
         return Err(too_large());
@@ -310,14 +312,14 @@ async fn read_response(response: Response<Incoming>, limit: usize) -> Result<Raw
 
 fn connection_error(error: &hyper::Error) -> ClientError {
     if error.is_parse() {
-        ClientError::Protocol(format!("the program behind the socket is not gossipd: {error}"))
+        ClientError::InvalidResponse(format!("the program behind the socket is not gossipd: {error}"))
     } else {
         closed_early()
     }
 }
 
 fn closed_early() -> ClientError {
-    ClientError::Protocol("the daemon closed the connection without a complete response".to_owned())
+    ClientError::Disconnected("the daemon closed the connection without a complete response".to_owned())
 }
 
 /// Start of a body, escaped for a terminal.

@@ -19,7 +19,7 @@ impl Client {
     /// See [`ClientError`].
     pub async fn call_two_way(&self, node: &str, request: &CallRequest) -> Result<ProgramConnection, ClientError> {
         let target = format!("/v1/members/{}/two-way-call", percent_encode(node));
-        let body = serde_json::to_vec(request).map_err(|error| ClientError::Protocol(error.to_string()))?;
+        let body = serde_json::to_vec(request).map_err(|error| ClientError::InvalidRequest(error.to_string()))?;
         let upgraded = transport::upgrade(&self.server, &target, body, self.limits.body_bytes);
         self.within(self.limits.cluster, upgraded).await.map(ProgramConnection)
     }

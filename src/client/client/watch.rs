@@ -201,9 +201,9 @@ impl Feed {
                     let silence = 2 * self.options.heartbeat + self.limits.silence_margin;
                     match timeout(silence, lines.next()).await {
                         Ok(Ok(Some(line))) => self.handle_line(line).map(Some),
-                        Ok(Ok(None)) => Err(ClientError::Protocol("the daemon closed the stream".to_owned())),
+                        Ok(Ok(None)) => Err(ClientError::Disconnected("the daemon closed the stream".to_owned())),
                         Ok(Err(error)) => Err(error),
-                        Err(_) => Err(ClientError::Protocol(format!(
+                        Err(_) => Err(ClientError::Disconnected(format!(
                             "no heartbeat from the daemon for {} s",
                             silence.as_secs_f32()
                         ))),
@@ -265,7 +265,7 @@ impl Feed {
 
     fn handle_line(&mut self, text: Bytes) -> Result<FeedEvent, ClientError> {
         let line: Line = serde_json::from_slice(&text)
-            .map_err(|error| ClientError::Protocol(format!("invalid line from the daemon: {error}")))?;
+            .map_err(|error| ClientError::InvalidResponse(format!("invalid line from the daemon: {error}")))?;
         match &line {
             Line::Hello(Hello { node, .. }) => match self.node.filter(|was| was != node && !self.is_snapshot) {
                 Some(was) => {
@@ -279,7 +279,9 @@ impl Feed {
                 self.snapshot_bytes += text.len();
                 if self.snapshot_bytes > self.limits.snapshot_bytes {
                     let limit = self.limits.snapshot_bytes;
-                    return Err(ClientError::Protocol(format!("the daemon's snapshot is larger than {limit} bytes")));
+                    return Err(ClientError::InvalidResponse(format!(
+                        "the daemon's snapshot is larger than {limit} bytes"
+                    )));
                 }
             }
             Line::Synced(Synced { revision, .. }) => {
@@ -293,7 +295,7 @@ impl Feed {
                 let reason = ResyncReason::Lagged { told: *told, missed_up_to: *missed_up_to };
                 self.queued = Some(Ok(self.resync(reason)));
             }
-            Line::Closed(Closed { reason }) => self.record_failure(ClientError::Protocol(
+            Line::Closed(Closed { reason }) => self.record_failure(ClientError::Disconnected(
                 match reason {
                     CloseReason::Left => "the daemon closed the stream: its node has left the cluster",
                     CloseReason::Removed => "the daemon closed the stream: its node was removed from the cluster",
