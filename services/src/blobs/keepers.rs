@@ -193,10 +193,12 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
             }
         };
         let mut lacking = lacking_here(&blobs, &all, &mut checked);
-        let (managers, behind) = {
+        let (managers, behind, hosts) = {
             let tables = tables.snapshot();
             let behind = if all.is_empty() { BTreeSet::new() } else { others_lacking(&tables, &all, &lacking) };
-            (managers(&tables), others.overdue(&behind).into_iter().map(|id| tables.host_name(id)).collect::<Vec<_>>())
+            let behind = others.overdue(&behind);
+            let hosts: Vec<_> = behind.iter().map(|id| tables.host_name(*id)).collect();
+            (managers(&tables), behind, hosts)
         };
         let overdue = own.overdue(&lacking.keys().cloned().collect());
         lacking.retain(|hash, _| overdue.contains(hash));
@@ -206,7 +208,11 @@ pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) ->
         for (_, item) in lost.iter().filter(|(hash, _)| !logged.contains_key(*hash)) {
             tracing::warn!("the data of {} is lost", item.name);
         }
-        reporter.tell(&client, problems(&lost, &lacking, &behind)).await;
+        let mut found = problems(&lost, &lacking, &hosts);
+        for problem in found.iter_mut().filter(|problem| problem.kind == DataOfOthers) {
+            problem.nodes.extend(&behind);
+        }
+        reporter.tell(&client, found).await;
         logged = lost;
         sleep(INTERVAL).await;
         if own.0.is_empty() && others.0.is_empty() {

@@ -25,6 +25,17 @@ pub(crate) fn volume_troubles(problems: &[Problem]) -> Vec<VolumeTrouble> {
     problems.iter().filter(|problem| problem.kind == Kind::Volumes).map(trouble).collect()
 }
 
+fn report_of(Problem { kind, what, remedy, nodes, services }: &Problem) -> ProgramReport {
+    ProgramReport {
+        what: Some(printable(what, TEXT_CHARS_MAX)),
+        remedy: printable(remedy, TEXT_CHARS_MAX),
+        for_s: HOLDS_S,
+        kind: Some(*kind),
+        nodes: nodes.clone(),
+        services: services.iter().map(|name| printable(name, TEXT_CHARS_MAX)).collect(),
+    }
+}
+
 /// Keeps the daemon's reports of some kinds up to date.
 #[derive(Debug)]
 pub(crate) struct Reporter {
@@ -43,9 +54,13 @@ impl Reporter {
         for kind in self.kinds {
             let (names, mut own) =
                 (kind.names(), Vec::from_iter(problems.iter().filter(|problem| problem.kind == *kind).cloned()));
-            let more = own.len().saturating_sub(names.len());
-            if let Some(last) = own.get_mut(names.len() - 1).filter(|_| more > 0) {
-                last.what.push_str(&format!(" (and {more} more)"));
+            let further = own.split_off(own.len().min(names.len()));
+            if let Some(last) = own.last_mut().filter(|_| !further.is_empty()) {
+                last.what.push_str(&format!(" (and {} more)", further.len()));
+                for problem in further {
+                    last.nodes.extend(problem.nodes);
+                    last.services.extend(problem.services);
+                }
             }
             let mut own = own.into_iter();
             for name in names {
@@ -59,11 +74,10 @@ impl Reporter {
         if self.told.get(name).is_some_and(is_known) {
             return;
         }
-        let what = problem.as_ref().map(|problem| printable(&problem.what, TEXT_CHARS_MAX));
-        let remedy = problem.as_ref().map(|problem| printable(&problem.remedy, TEXT_CHARS_MAX)).unwrap_or_default();
+        let report = problem.as_ref().map_or_else(|| ProgramReport::new(None, String::new(), HOLDS_S), report_of);
         // The daemon may take a report whose answer does not come.
         self.told.remove(name);
-        if daemon.report(name, ProgramReport { what, remedy, for_s: HOLDS_S }).await.is_ok() {
+        if daemon.report(name, report).await.is_ok() {
             self.told.insert(name, (problem, Instant::now()));
         }
     }

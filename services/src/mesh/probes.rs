@@ -141,9 +141,9 @@ impl Probes {
     }
 
     pub(super) fn finding(&self, port: u16, tables: &Tables) -> Option<Problem> {
-        let (loss, nodes) = self.lasting()?;
-        let nodes = nodes.into_iter().map(|node| tables.host_name(node)).collect::<Vec<_>>().join(", ");
-        Some(match loss {
+        let (loss, ids) = self.lasting()?;
+        let nodes = ids.iter().map(|node| tables.host_name(*node)).collect::<Vec<_>>().join(", ");
+        let problem = match loss {
             Loss::All => Problem::new(
                 Kind::Tunnel,
                 format!(
@@ -160,7 +160,8 @@ impl Probes {
                 ),
                 "give the private interface of each node the MTU that the network carries: ip link set INTERFACE mtu BYTES, and the same in its configuration",
             ),
-        })
+        };
+        Some(problem.of_nodes(ids))
     }
 }
 

@@ -1,5 +1,6 @@
 //! What people read of a problem.
 
+use gossipd::record::NodeId;
 pub(crate) use gossipd_core::reserved::ReportKind as Kind;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -9,11 +10,24 @@ pub(crate) struct Problem {
     pub(crate) what: String,
     /// What to do.
     pub(crate) remedy: String,
+    /// The other nodes that it concerns.
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) services: Vec<String>,
 }
 
 impl Problem {
     pub(crate) fn new(kind: Kind, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { kind, what: what.into(), remedy: remedy.into() }
+        Self { kind, what: what.into(), remedy: remedy.into(), nodes: Vec::new(), services: Vec::new() }
+    }
+
+    pub(crate) fn of_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        self.nodes.extend(nodes);
+        self
+    }
+
+    pub(crate) fn of_service(mut self, name: &str) -> Self {
+        self.services.push(name.to_owned());
+        self
     }
 }
 

@@ -398,7 +398,7 @@ pub(crate) fn of_seals(machines: &Machines, now_ms: u64) -> Vec<Problem> {
                 "task {service}.{slot} waits: the move of volume {name} from {from} to {to} was interrupted, and both copies are sealed"
             ),
             format!("to finish it: '{finish}'. To keep the data on {from}: '{stay}'"),
-        ))
+        ).of_nodes([node, seal.to]).of_service(service))
     };
     let sealed = machines.iter().flat_map(|(node, machine)| machine.seals().map(move |(name, _)| (node, name)));
     sealed.filter_map(|(node, name)| of_copy(node, name)).take(NAMED_MAX).collect()

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use gossipd::api::Member;
-use gossipd::record::Status;
 use gossipd::record::network::{PORTS_MAX, PublishMode};
+use gossipd::record::{NodeId, Status};
 use tokio::time::sleep;
 
 use crate::cluster::daemon::Daemon;
@@ -31,19 +31,27 @@ pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infall
 
 /// All findings.
 pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
-    let ports = tables.lost_ports().into_iter().map(|lost| of_port(&lost));
-    let ports = ports.chain(tables.yielded_ports().into_iter().map(|lost| of_yielded_port(&lost)));
-    let ports = ports.chain(tables.shadowed_ports().into_iter().map(|lost| of_shadowed_port(&lost)));
-    let networks = tables.services.all().filter_map(|service| of_network(tables, service));
-    let files = tables.services.all().filter_map(|service| of_file(tables, service));
+    let ports = tables.lost_ports().into_iter().map(|lost| of_both(&lost, of_port));
+    let ports = ports.chain(tables.yielded_ports().into_iter().map(|lost| of_both(&lost, of_yielded_port)));
+    let ports = ports.chain(tables.shadowed_ports().into_iter().map(|lost| of_both(&lost, of_shadowed_port)));
+    let networks = of_each(tables, |service| of_network(tables, service));
+    let files = of_each(tables, |service| of_file(tables, service));
     let agents = of_silent_agents(tables).into_iter().chain(of_full_disks(tables));
     agents
-        .chain(tables.services.all().filter_map(|service| of_spec(service)))
-        .chain(tables.services.all().filter_map(|service| of_port_count(service)))
+        .chain(of_each(tables, of_spec))
+        .chain(of_each(tables, of_port_count))
         .chain(ports)
         .chain(networks)
         .chain(files)
         .collect()
+}
+
+fn of_each(tables: &Tables, check: impl Fn(&Document) -> Option<Problem>) -> impl Iterator<Item = Problem> {
+    tables.services.all().filter_map(move |service| Some(check(service)?.of_service(&service.name)))
+}
+
+fn of_both(lost: &LostPort, describe: fn(&LostPort) -> Problem) -> Problem {
+    describe(lost).of_service(&lost.loser.name).of_service(&lost.winner.name)
 }
 
 /// Another version, or another program, has stored a spec that this agent refuses.
@@ -70,10 +78,11 @@ fn of_port_count(service: &Document) -> Option<Problem> {
     })
 }
 
-/// The host names of some members, as a list for people. None: there is no such member.
-fn host_names(tables: &Tables, is_meant: impl Fn(&&Member) -> bool) -> Option<String> {
-    let names: Vec<_> = tables.members.iter().filter(is_meant).map(|member| tables.host_name(member.id)).collect();
-    Some(names.join(", ")).filter(|names| !names.is_empty())
+/// The ids of some members, and their host names as a list for people. None: there is no such member.
+fn host_names(tables: &Tables, is_meant: impl Fn(&&Member) -> bool) -> Option<(Vec<NodeId>, String)> {
+    let ids: Vec<_> = tables.members.iter().filter(is_meant).map(|member| member.id).collect();
+    let names: Vec<_> = ids.iter().map(|id| tables.host_name(*id)).collect();
+    (!ids.is_empty()).then(|| (ids, names.join(", ")))
 }
 
 /// A node whose agent does not answer cannot report that itself.
@@ -87,7 +96,7 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
             && !workers.contains(&member.id)
             && has_tasks()
     };
-    let nodes = host_names(tables, is_silent)?;
+    let (ids, nodes) = host_names(tables, is_silent)?;
     Some(Problem::new(
         Kind::Conflicts,
         format!(
@@ -96,20 +105,20 @@ fn of_silent_agents(tables: &Tables) -> Option<Problem> {
         format!(
             "on {nodes}: systemctl restart gossipd-services; if that does not help, 'gossipctl status' there names the cause"
         ),
-    ))
+    ).of_nodes(ids))
 }
 
 /// Each such node has the finding `storage`. This finding says what follows for the tasks.
 fn of_full_disks(tables: &Tables) -> Option<Problem> {
     let is_full = |member: &&Member| member.status.is_up() && !member.is_self && tables.is_mute(member.id);
-    let nodes = host_names(tables, is_full)?;
+    let (ids, nodes) = host_names(tables, is_full)?;
     Some(Problem::new(
         Kind::Conflicts,
         format!(
             "the state of the tasks on {nodes} is unknown, and no task starts there: gossipd cannot write to its disk"
         ),
         format!("on {nodes}: make room on that disk, or make it writable; 'gossipctl status' there names the disk"),
-    ))
+    ).of_nodes(ids))
 }
 
 fn of_port(lost @ LostPort { port: (protocol, port), winner, loser }: &LostPort) -> Problem {

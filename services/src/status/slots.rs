@@ -88,7 +88,7 @@ impl Listing {
             };
             let waiting: Vec<_> =
                 services().filter(|service| waits(service)).map(|service| service.name.clone()).collect();
-            return Vec::from_iter((!waiting.is_empty()).then(|| of_survivor(&other, waiting)));
+            return Vec::from_iter((!waiting.is_empty()).then(|| self.of_survivor(&other, waiting)));
         }
         if self.tables.standing() != Standing::Current {
             return Vec::new();
@@ -139,13 +139,13 @@ impl Listing {
                 "to run the service again: docker service update --force {name}; to give up that run: docker service {without}"
             ),
         );
-        Some((format!("run of {task}"), LOST_GRACE, problem))
+        Some((format!("run of {task}"), LOST_GRACE, problem.of_service(name).of_nodes(last.map(|task| task.node))))
     }
 
     /// The first slot of a service that has no task, and no reason for that.
     fn of_pending(&self, document: &Document) -> Option<Trouble> {
         let name = &document.name;
-        let (task, nodes): (_, Vec<NodeId>) = if document.spec.mode == Mode::Global {
+        let (task, ids): (_, Vec<NodeId>) = if document.spec.mode == Mode::Global {
             let node = *self.idle_nodes(document).first()?;
             (format!("{name} on {}", self.tables.host_name(node)), vec![node])
         } else {
@@ -158,24 +158,26 @@ impl Listing {
             };
             (format!("{name}.{slot}"), service.eligible.iter().copied().filter(takes_it).collect())
         };
-        let nodes = some_of(nodes.iter().map(|node| self.tables.host_name(*node)));
+        let nodes = some_of(ids.iter().map(|node| self.tables.host_name(*node)));
         let problem = Problem::new(
             Kind::Slots,
             format!("task {task} has been pending for a minute without a known reason"),
             format!("on {nodes}: gossipctl status; if it names no cause, systemctl restart gossipd gossipd-services"),
         );
-        Some((task, PENDING_MAX, problem))
+        Some((task, PENDING_MAX, problem.of_service(name).of_nodes(ids)))
     }
-}
 
-fn of_survivor(other: &str, waiting: Vec<String>) -> Trouble {
-    let problem = Problem::new(
-        Kind::Slots,
-        format!(
-            "tasks of {} wait for {other}: that node has not answered since this node started, and may still run them",
-            some_of(waiting.into_iter())
-        ),
-        format!("start {other}, or connect it; if it is gone for good, on a manager: gossipctl node rm {other}"),
-    );
-    (other.to_owned(), SURVIVOR_GRACE, problem)
+    fn of_survivor(&self, other: &str, waiting: Vec<String>) -> Trouble {
+        let problem = Problem::new(
+            Kind::Slots,
+            format!(
+                "tasks of {} wait for {other}: that node has not answered since this node started, and may still run them",
+                some_of(waiting.iter().cloned())
+            ),
+            format!("start {other}, or connect it; if it is gone for good, on a manager: gossipctl node rm {other}"),
+        );
+        let view = self.planner.view();
+        let nodes = view.nodes.keys().copied().filter(|node| *node != view.me).collect();
+        (other.to_owned(), SURVIVOR_GRACE, Problem { nodes, services: waiting, ..problem })
+    }
 }

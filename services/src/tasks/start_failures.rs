@@ -60,7 +60,8 @@ impl StartFailures {
         } else {
             look
         };
-        Some(Problem::new(Kind::Tasks, self.text()?, remedy))
+        let services = self.reasons.keys().cloned().collect();
+        Some(Problem { services, ..Problem::new(Kind::Tasks, self.text()?, remedy) })
     }
 }
 

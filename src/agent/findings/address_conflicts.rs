@@ -1,7 +1,10 @@
 //! The finding `address-conflict`: addresses that several endpoints have had in use for some time.
 
+use std::collections::BTreeSet;
+
 use gossipd_core::node::endpoints::store::Conflict;
 use gossipd_core::node::{Node, Now};
+use gossipd_core::record::NodeId;
 use gossipd_core::record::network::EndpointName;
 
 use super::refusals::name;
@@ -15,13 +18,25 @@ pub(in crate::agent) struct AddressConflicts {
     pub count: usize,
     /// The first ones, in words.
     pub(super) named: Vec<String>,
+    /// The nodes and the services of the endpoints in those.
+    pub(super) nodes: BTreeSet<NodeId>,
+    pub(super) services: BTreeSet<String>,
 }
 
 impl AddressConflicts {
     pub(super) fn of(node: &Node, now: Now) -> Self {
         let lasting = node.lasting_conflicts(now);
         let named = lasting.iter().take(NAMED_MAX).map(|conflict| describe(node, conflict)).collect();
-        Self { count: lasting.len(), named }
+        let mut found = Self { count: lasting.len(), named, ..Self::default() };
+        let tables = node.endpoints();
+        for conflict in lasting.iter().take(NAMED_MAX) {
+            for (owner, id) in tables.one_per_interface(conflict, |_, _| true) {
+                let endpoint = tables.endpoint(EndpointName { network: conflict.network, owner, id });
+                found.nodes.insert(owner);
+                found.services.extend(endpoint.and_then(|endpoint| Some(endpoint.service?.name)));
+            }
+        }
+        found
     }
 
     /// What is wrong, and the remedy; `None` if no conflict lasts.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use gossipd_core::node::Member;
 
+use super::subjects::Named;
 use crate::agent::security::Trust;
 use crate::agent::security::settings::Registers;
 
@@ -11,8 +12,8 @@ use crate::agent::security::settings::Registers;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Autolock {
     pub is_locked_here: bool,
-    /// Host names of other managers.
-    pub locked: Vec<String>,
+    /// Other managers.
+    pub locked: Vec<Named>,
     /// With autolock, this manager has not sealed its secrets.
     pub is_open_here: bool,
     /// With autolock, the token file on the disk that has the key of the CA.
@@ -25,7 +26,7 @@ impl Autolock {
         let is_on = registers.key_id().is_some();
         Self {
             is_locked_here: trust.is_locked(),
-            locked: locked.filter_map(|member| Some(member.meta.as_ref()?.hostname.clone())).collect(),
+            locked: locked.map(Named::of).collect(),
             is_open_here: is_on && trust.cert_expiry_s().is_some() && trust.unlock_key().is_none(),
             token_file,
         }
@@ -37,7 +38,7 @@ impl Autolock {
 
     pub(super) fn report_locked(&self) -> Option<(String, String)> {
         let own = self.is_locked_here.then(|| "this node".to_owned());
-        let names = own.into_iter().chain(self.locked.iter().cloned()).collect::<Vec<_>>().join(", ");
+        let names = own.into_iter().chain(self.locked.iter().map(Named::to_string)).collect::<Vec<_>>().join(", ");
         self.has_locked_manager().then(|| {
             let what = format!("locked managers act as workers, and get no secrets for tasks: {names}");
             (what, format!("on {names}: run 'gossipctl unlock' or 'docker swarm unlock', and enter the unlock key"))

@@ -118,15 +118,6 @@ impl Autoscaling {
         Some((what, remedy.to_owned()))
     }
 
-    /// The end of the finding `members-down`.
-    pub(super) const fn why_not_forgotten(&self) -> &'static str {
-        if self.keeps_lost_members {
-            "; forget_after has no effect, because this node is isolated or has lost half of the members at once, as on the smaller side of a partition"
-        } else {
-            ""
-        }
-    }
-
     pub(super) fn report_forgotten(&self) -> Option<(String, String)> {
         let names: Vec<_> = self.forgotten.iter().map(|(id, hostname)| format!("{hostname} ({id})")).collect();
         let ids: Vec<_> = self.forgotten.iter().map(|(id, _)| id.to_string()).collect();

@@ -6,24 +6,27 @@ use gossipd_core::node::Member;
 use gossipd_core::record::{NodeId, Status};
 
 use super::refusals::{list, name};
+use super::subjects::Described;
 
 fn region(member: &Member) -> Option<&str> {
     member.place().region
 }
 
 /// The broken links, each with the members behind it.
-pub(super) fn links(members: &[Member], me: NodeId) -> Vec<String> {
+pub(super) fn links(members: &[Member], me: NodeId) -> Described {
     let own = members.iter().find(|member| member.swim.identity.id == me).and_then(region);
     let mut behind: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut nodes = Vec::new();
     for member in members.iter().filter(|member| member.is_unreached && member.status == Status::Ready) {
         behind.entry(region(member)).or_default().push(name(member));
+        nodes.push(member.swim.identity.id);
     }
     let from = own.map_or_else(|| "this node".to_owned(), |own| format!("this node in region {own}"));
     let link = |(region, names): (Option<&str>, Vec<String>)| match region.filter(|region| Some(*region) != own) {
         Some(region) => format!("from {from} to region {region} ({})", list(&names)),
         None => format!("from {from} to {}", list(&names)),
     };
-    behind.into_iter().map(link).collect()
+    Described { texts: behind.into_iter().map(link).collect(), nodes }
 }
 
 /// What is wrong, and the remedy; `None` if no link is broken.

@@ -1,6 +1,6 @@
 //! Collects the facts from which findings follow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -18,6 +18,7 @@ use super::former_address::FormerAddress;
 use super::members::Troubled;
 use super::neighbours::Neighbours;
 use super::refusals::{Refusals, name};
+use super::subjects::{Described, Named};
 use super::unconfirmed::Unconfirmed;
 use super::versions::Versions;
 use super::{broken_links, missing_tables};
@@ -60,6 +61,7 @@ pub(in crate::agent) enum Facts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::agent) struct MemberFacts {
     pub(super) now_ms: u64,
+    pub(super) me: NodeId,
     pub(super) cluster: ClusterId,
     pub(super) role: Role,
     pub(super) availability: Availability,
@@ -77,8 +79,7 @@ pub(in crate::agent) struct MemberFacts {
     pub(super) config_error: Option<String>,
     /// Mistakes in the services directory.
     pub(super) service_errors: Vec<ServiceError>,
-    /// This node's endpoints whose health check fails, with the reason.
-    pub(super) failing_checks: Vec<String>,
+    pub(super) failing_checks: FailingChecks,
     /// Addresses of the configuration that cannot be bound.
     pub(super) listen_errors: Vec<String>,
     /// Problems that programs on this machine report, with the remedies.
@@ -106,10 +107,10 @@ pub(in crate::agent) struct MemberFacts {
     pub down: Vec<(NodeId, String)>,
     pub(super) troubled: Troubled,
     pub(super) unconfirmed: Unconfirmed,
-    /// Names of other managers that are reachable. Managers that have left are not counted.
-    pub(super) managers_up: Vec<String>,
-    /// Names of other managers that are down.
-    pub(super) managers_down: Vec<String>,
+    /// Other managers that are reachable. Managers that have left are not counted.
+    pub(super) managers_up: Vec<Named>,
+    /// Other managers that are down.
+    pub(super) managers_down: Vec<Named>,
     pub(super) ca_change: Option<CaRotation>,
     /// Members that run, while their certificates and this node's are refused.
     pub(super) refusals: Refusals,
@@ -118,11 +119,11 @@ pub(in crate::agent) struct MemberFacts {
     /// This manager was restored from an old backup.
     pub(super) restore: Option<Restore>,
     /// Members that keep reporting healthy nodes as failed.
-    pub(super) false_reporters: Vec<String>,
+    pub(super) false_reporters: Vec<Named>,
     /// Links to members that only other members reach.
-    pub(super) broken_links: Vec<String>,
+    pub(super) broken_links: Described,
     /// Endpoint tables that do not arrive.
-    pub(super) missing_tables: Vec<String>,
+    pub(super) missing_tables: Described,
     pub address_conflicts: AddressConflicts,
     pub(super) neighbours: Option<Neighbours>,
     pub(super) autolock: Autolock,
@@ -139,7 +140,7 @@ pub(super) struct CaRotation {
     /// The reason for the rotation.
     pub(super) reason: Option<String>,
     /// Members that have not followed the current phase.
-    pub(super) waiting: Vec<String>,
+    pub(super) waiting: Vec<Named>,
     /// At least one of them is down.
     pub(super) is_down: bool,
 }
@@ -149,7 +150,7 @@ impl CaRotation {
         let waiting = || members.iter().filter(|member| change.waiting.contains(&member.swim.identity.id));
         Self {
             reason: change.spec.reason.clone(),
-            waiting: waiting().map(name).collect(),
+            waiting: waiting().map(Named::of).collect(),
             is_down: waiting().any(|member| member.status == Status::Down),
         }
     }
@@ -194,8 +195,8 @@ struct CoreFacts {
     false_reporters: Vec<NodeId>,
     unconfirmed: Vec<NodeId>,
     spec_store_percent: usize,
-    failing_checks: Vec<String>,
-    missing_tables: Vec<String>,
+    failing_checks: FailingChecks,
+    missing_tables: Described,
     address_conflicts: AddressConflicts,
 }
 
@@ -228,15 +229,25 @@ impl CoreFacts {
     }
 }
 
-/// This node's endpoints whose health check fails, with the reason.
-fn failing_checks(node: &Node) -> Vec<String> {
+/// This node's endpoints whose health check fails.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct FailingChecks {
+    /// Each with its reason.
+    pub texts: Vec<String>,
+    pub services: BTreeSet<String>,
+}
+
+fn failing_checks(node: &Node) -> FailingChecks {
     let own = node.endpoints().endpoints_of(node.identity().id).filter_map(|(_, body)| body.endpoint().ok());
-    let failing = own.filter(|endpoint| endpoint.state == EndpointState::Unhealthy).filter_map(|endpoint| {
-        let failure = endpoint.labels.get(CHECK_FAILURE_LABEL)?;
-        let name = endpoint.task.or(endpoint.service.map(|service| service.name)).unwrap_or_default();
-        Some(format!("{name} ({failure})"))
-    });
-    failing.collect()
+    let mut failing = FailingChecks::default();
+    for endpoint in own.filter(|endpoint| endpoint.state == EndpointState::Unhealthy) {
+        let Some(failure) = endpoint.labels.get(CHECK_FAILURE_LABEL) else { continue };
+        let service = endpoint.service.map(|service| service.name);
+        let name = endpoint.task.or_else(|| service.clone()).unwrap_or_default();
+        failing.texts.push(format!("{name} ({failure})"));
+        failing.services.extend(service);
+    }
+    failing
 }
 
 /// Members whose clocks are so many milliseconds ahead of this machine's (negative: behind).
@@ -276,6 +287,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
     let lost_token = facts.orphaned_rotations.into_iter().find_map(|(role, made)| lacks(role, made).then_some(role));
     Ok(MemberFacts {
         now_ms: unix_ms(now),
+        me,
         cluster: stored.cluster_id,
         role: stored.role,
         availability: availability_of(&members, me),
@@ -307,7 +319,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         refusals,
         is_backup_outdated: trust.is_backup_outdated(),
         restore: Restore::of(trust, &membership.core).await?,
-        false_reporters: others().filter(is_false_reporter).map(name).collect(),
+        false_reporters: others().filter(is_false_reporter).map(Named::of).collect(),
         conflict: membership.core.progress().conflict,
         broken_links: broken_links::links(&members, me),
         missing_tables: facts.missing_tables,
@@ -322,11 +334,11 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
     })
 }
 
-/// The names of the managers that are reachable, or of those that are not.
-fn managers(members: &[&Member], is_up: bool) -> Vec<String> {
+/// The managers that are reachable, or of those that are not.
+fn managers(members: &[&Member], is_up: bool) -> Vec<Named> {
     let present = members.iter().copied().filter(|member| member.status != Status::Left);
     let fits = |status| (status != ManagerStatus::Unreachable) == is_up;
-    present.filter(|member| manager_status(member).is_some_and(fits)).map(name).collect()
+    present.filter(|member| manager_status(member).is_some_and(fits)).map(Named::of).collect()
 }
 
 fn availability_of(members: &[Member], id: NodeId) -> Availability {

@@ -6,16 +6,17 @@ use std::collections::BTreeMap;
 use gossipd_core::node::Member;
 use gossipd_core::record::NodeId;
 
-use super::refusals::{list, name};
+use super::refusals::list;
+use super::subjects::Named;
 use crate::agent::symptoms::flapping::CALM;
 
 /// The members in trouble.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Troubled {
     /// Running members that cannot store.
-    pub without_storage: Vec<String>,
+    pub without_storage: Vec<Named>,
     /// Members that flap, each with the number of its outages. The worst comes first.
-    pub flapping: Vec<(String, u32)>,
+    pub flapping: Vec<(Named, u32)>,
 }
 
 impl Troubled {
@@ -23,10 +24,11 @@ impl Troubled {
     pub(super) fn among(others: &[&Member], outages: &BTreeMap<NodeId, u32>) -> Self {
         let cannot_store = |member: &Member| member.meta.as_ref().is_some_and(|meta| *meta.cannot_store);
         let without_storage = others.iter().filter(|member| member.status.is_up() && cannot_store(member));
-        let with_outages = |member: &&Member| outages.get(&member.swim.identity.id).map(|count| (name(member), *count));
+        let with_outages =
+            |member: &&Member| outages.get(&member.swim.identity.id).map(|count| (Named::of(member), *count));
         let mut flapping: Vec<_> = others.iter().filter_map(with_outages).collect();
         flapping.sort_by_key(|(_, count)| Reverse(*count));
-        Self { without_storage: without_storage.map(|member| name(member)).collect(), flapping }
+        Self { without_storage: without_storage.map(|member| Named::of(member)).collect(), flapping }
     }
 
     /// What is wrong, and the remedy; `None` if all members can store.

@@ -6,9 +6,10 @@ use gossipd_core::node::{Member, MissingTables};
 use gossipd_core::record::NodeId;
 
 use super::refusals::{list, name};
+use super::subjects::Described;
 
 /// What is missing, in words.
-pub(super) fn describe(missing: &MissingTables, members: &[Member]) -> Vec<String> {
+pub(super) fn describe(missing: &MissingTables, members: &[Member]) -> Described {
     let names = |ids: &BTreeSet<NodeId>| {
         let names: Vec<_> = members.iter().filter(|member| ids.contains(&member.swim.identity.id)).map(name).collect();
         (!names.is_empty()).then(|| list(&names))
@@ -19,7 +20,8 @@ pub(super) fn describe(missing: &MissingTables, members: &[Member]) -> Vec<Strin
         .then(|| "the endpoint tables cannot be compared with those of other members".to_owned());
     let marked =
         names(&missing.returned).map(|names| format!("the endpoints of {names} stay marked as down after a return"));
-    unfetched.or(differing).into_iter().chain(marked).collect()
+    let texts = unfetched.or(differing).into_iter().chain(marked).collect();
+    Described { texts, nodes: missing.owners.union(&missing.returned).copied().collect() }
 }
 
 /// What is wrong, and the remedy; `None` if nothing is missing.

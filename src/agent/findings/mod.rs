@@ -4,7 +4,7 @@
 //! `GET /v1/status`, `POST /v1/doctor`, `GET /v1/health` and the metric `gossipd_findings` use the same findings.
 //!
 //! A new finding needs: a line in the list of [`FindingCode`], its class in [`class`], its fact in [`facts`], its text in
-//! [`texts`], and a row in the test. The other modules have facts and texts of one subject.
+//! [`texts`], its nodes in [`subjects`] unless it concerns this node, and a row in the test. The other modules have facts and texts of one subject.
 
 mod address_conflicts;
 mod autolock;
@@ -18,13 +18,16 @@ mod neighbours;
 mod programs;
 pub(super) mod refusals;
 pub(super) mod services;
+mod subjects;
 #[cfg(test)]
 mod tests;
 mod texts;
 mod unconfirmed;
 mod versions;
 
-use gossipd_client::api::{ClusterState, ClusterStatus, Finding, FindingCode, ManagerCounts, Severity, StatusReport};
+use gossipd_client::api::{
+    ClusterState, ClusterStatus, Finding, FindingCode, FindingPart, ManagerCounts, Severity, StatusReport,
+};
 use gossipd_core::record::Role;
 
 pub(super) use self::facts::{Facts, gather};
@@ -112,12 +115,30 @@ impl Facts {
     pub(super) fn findings(&self) -> Vec<Finding> {
         let found = FindingCode::ALL.into_iter().filter_map(|code| {
             let Class { severity, .. } = class(code)?;
-            let (what, remedy) = self.check(code)?;
-            Some(Finding { code, severity, node: None, what, remedy })
+            self.finding(code, severity)
         });
         let mut findings: Vec<_> = found.collect();
         sort(&mut findings);
         findings
+    }
+
+    fn finding(&self, code: FindingCode, severity: Severity) -> Option<Finding> {
+        let Self::Inside(known) = self else {
+            return self.check(code).map(|(what, remedy)| Finding::new(code, severity, what, remedy));
+        };
+        let reports = programs::parts(&known.program_reports, code);
+        if !reports.is_empty() {
+            return Some(Finding::of_parts(code, severity, reports));
+        }
+
+        let (what, remedy) = self.check(code)?;
+        let nodes = known.nodes_of(code);
+        if let Some(remark) = known.remark(code) {
+            let first = FindingPart { nodes, ..FindingPart::new(code, what, remedy) };
+            let remark = FindingPart::new(code, remark.to_owned(), String::new());
+            return Some(Finding::of_parts(code, severity, vec![first, remark]));
+        }
+        Some(Finding { nodes, services: known.services_of(code), ..Finding::new(code, severity, what, remedy) })
     }
 
     /// All local codes with their severity, and whether the finding exists.

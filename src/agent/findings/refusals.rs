@@ -191,13 +191,13 @@ pub(in crate::agent) fn name(member: &Member) -> String {
 }
 
 /// The first names, and the number of further ones.
-pub(in crate::agent) fn list(names: &[String]) -> String {
+pub(in crate::agent) fn list(names: &[impl ToString]) -> String {
     shortened(names, NAMES_MAX)
 }
 
 /// The first `count` names, separated by commas, and the number of further ones.
-pub(in crate::agent) fn shortened(names: &[String], count: usize) -> String {
-    let named = names.iter().take(count).map(String::as_str).collect::<Vec<_>>().join(", ");
+pub(in crate::agent) fn shortened(names: &[impl ToString], count: usize) -> String {
+    let named = names.iter().take(count).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(count) {
         0 => named,
         more => format!("{named} and {more} more"),

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd_client::api::{
-    FindingCode, GoneService, RegisteredService, RegisteredState, ServiceRow, ServiceState, ServicesStatus,
+    FindingCode, GoneService, RegisteredService, RegisteredState, ServiceCause, ServiceRow, ServiceState,
+    ServicesStatus,
 };
 use gossipd_core::node::{Node, Now};
 use gossipd_core::record::NodeId;
@@ -147,6 +148,8 @@ fn row(services: &Services, node: &Node, now: Now, service: &str, tally: &Tally)
         what,
         remedy,
         finding,
+        cause: if tally.failing == 0 { ServiceCause::NodeDown } else { ServiceCause::CheckFailing },
+        nodes: tally.down_on.union(&tally.failing_on).copied().collect(),
     }
 }
 

@@ -18,11 +18,13 @@ use crate::agent::programs::reports::Reported;
 use crate::agent::protocol_task::messages::IdentityConflict;
 use crate::agent::security::restored::Restore;
 
+const ME: NodeId = NodeId::from_bytes([9; 16]);
 const NOW_MS: u64 = 1_800_000_000_000;
 
 fn well() -> MemberFacts {
     MemberFacts {
         now_ms: NOW_MS,
+        me: ME,
         cluster: ClusterId::from_bytes([1; 16]),
         role: Role::Worker,
         availability: Availability::Active,
@@ -50,22 +52,22 @@ fn well() -> MemberFacts {
         nodes: NodeCounts::default(),
         down: Vec::new(),
         troubled: Default::default(),
-        managers_up: vec!["m1".to_owned()],
-        managers_down: vec!["m2".to_owned()],
+        managers_up: vec!["m1".into()],
+        managers_down: vec!["m2".into()],
         ca_change: None,
         refusals: Refusals::default(),
         is_backup_outdated: false,
         restore: None,
         false_reporters: Vec::new(),
-        broken_links: Vec::new(),
-        missing_tables: Vec::new(),
+        broken_links: Default::default(),
+        missing_tables: Default::default(),
         address_conflicts: Default::default(),
         neighbours: None,
         autolock: Autolock::default(),
         autoscaling: Autoscaling::default(),
         conflict: None,
         spec_store_percent: 79,
-        failing_checks: Vec::new(),
+        failing_checks: Default::default(),
     }
 }
 
@@ -84,7 +86,7 @@ fn sick(reason: Degraded) -> Facts {
 }
 
 fn changing(waiting: &[&str], is_down: bool) -> Facts {
-    let waiting = waiting.iter().map(|name| (*name).to_owned()).collect();
+    let waiting = waiting.iter().map(|name| (*name).into()).collect();
     let reason = Some("manager m3 was removed".to_owned());
     facts(|known| known.ca_change = Some(CaRotation { reason, waiting, is_down }))
 }
@@ -93,7 +95,7 @@ fn without_managers(down: &[&str], role: Role) -> Facts {
     facts(|known| {
         known.role = role;
         known.managers_up.clear();
-        known.managers_down = down.iter().map(|name| (*name).to_owned()).collect();
+        known.managers_down = down.iter().map(|name| (*name).into()).collect();
     })
 }
 
@@ -116,7 +118,14 @@ fn moved() -> former_address::FormerAddress {
 
 fn reported(kind: Option<ReportKind>) -> Facts {
     facts(|known| {
-        known.program_reports = vec![Reported { kind, what: "it fails".to_owned(), remedy: "repair it".to_owned() }]
+        known.program_reports = vec![Reported {
+            kind,
+            what: "it fails".to_owned(),
+            remedy: "repair it".to_owned(),
+            nodes: vec![ME],
+            services: vec!["web".to_owned()],
+            ..Reported::default()
+        }]
     })
 }
 
@@ -139,11 +148,13 @@ const OF_AGENT: [(FindingCode, ReportKind); 6] = [
 
 #[test]
 fn report_of_the_agent_has_its_own_finding_too_and_is_a_problem_only_for_lost_data_or_an_open_service() {
-    for kind in ReportKind::ALL {
+    for kind in ReportKind::OF_AGENT {
         let (general, own): (Vec<_>, Vec<_>) =
             reported(Some(kind)).findings().into_iter().partition(|finding| finding.code == FindingCode::ProgramReport);
         let ([general], [own]) = (&general[..], &own[..]) else { panic!("{kind:?}: {own:?}") };
         assert_eq!((&general.what, general.severity, degrades(own.code)), (&own.what, Severity::Warning, false));
+        assert_eq!((&own.nodes[..], &own.services[..]), (&[ME][..], &["web".to_owned()][..]));
+        assert_eq!((&general.parts, own.parts[0].code, own.parts[0].kind), (&own.parts, own.code, Some(kind)));
         assert_eq!(own.severity == Severity::Problem, kind == ReportKind::DataLost, "{kind:?}");
         assert!(OF_AGENT.iter().all(|(code, of)| *of != kind || *code == own.code), "{kind:?}");
     }
@@ -155,9 +166,9 @@ fn cases() -> Vec<(FindingCode, Facts)> {
     vec![
         (Code::Removed, outside(Some("this node was removed"))),
         (Code::NotInCluster, outside(None)),
-        (Code::MembersStorage, facts(|known| known.troubled.without_storage = vec!["w2".to_owned()])),
-        (Code::MembersFlapping, facts(|known| known.troubled.flapping = vec![("w2".to_owned(), 3)])),
-        (Code::MembersSuspect, facts(|known| known.unconfirmed.suspects = vec!["w2".to_owned()])),
+        (Code::MembersStorage, facts(|known| known.troubled.without_storage = vec!["w2".into()])),
+        (Code::MembersFlapping, facts(|known| known.troubled.flapping = vec![("w2".into(), 3)])),
+        (Code::MembersSuspect, facts(|known| known.unconfirmed.suspects = vec!["w2".into()])),
         (Code::ConfigInvalid, facts(|known| known.config_error = Some("unknown key".to_owned()))),
         (Code::NotSynced, facts(|known| known.is_complete = false)),
         (Code::Isolated, sick(Degraded::Isolated)),
@@ -178,9 +189,9 @@ fn cases() -> Vec<(FindingCode, Facts)> {
             Code::ServicesInvalid,
             facts(|known| known.service_errors = vec![ServiceError::InFile("web.toml:3: unknown field".to_owned())]),
         ),
-        (Code::ChecksFailing, facts(|known| known.failing_checks = vec!["web (HTTP status 503)".to_owned()])),
-        (Code::FalseReports, facts(|known| known.false_reporters = vec!["w2".to_owned()])),
-        (Code::VersionSkew, facts(|known| known.versions.too_old = vec!["w2 (gossipd 0.1.0)".to_owned()])),
+        (Code::ChecksFailing, facts(|known| known.failing_checks.texts = vec!["web (HTTP status 503)".to_owned()])),
+        (Code::FalseReports, facts(|known| known.false_reporters = vec!["w2".into()])),
+        (Code::VersionSkew, facts(|known| known.versions.too_old = vec!["w2 (gossipd 0.1.0)".into()])),
         (Code::SpecsFull, facts(|known| known.spec_store_percent = 80)),
         (Code::ListenFailed, facts(|known| known.listen_errors = vec!["dns.listen: cannot listen".to_owned()])),
         (
@@ -192,11 +203,11 @@ fn cases() -> Vec<(FindingCode, Facts)> {
         (Code::SettingsLost, facts(|known| known.restore = Some(Restore { has_old_ca: true, lost: Vec::new() }))),
         (
             Code::TablesBehind,
-            facts(|known| known.missing_tables = vec!["the endpoint tables of w2 cannot be fetched".to_owned()]),
+            facts(|known| known.missing_tables.texts = vec!["the endpoint tables of w2 cannot be fetched".to_owned()]),
         ),
         (Code::AddressConflict, facts(|known| known.address_conflicts.count = 1)),
         (Code::FormerAddress, facts(|known| known.former_address = Some(moved()))),
-        (Code::LinkBroken, facts(|known| known.broken_links = vec!["from this node to w2".to_owned()])),
+        (Code::LinkBroken, facts(|known| known.broken_links.texts = vec!["from this node to w2".to_owned()])),
         (Code::ManagerUnsealed, facts(|known| known.autolock.is_open_here = true)),
         (Code::ManagerLocked, facts(|known| known.autolock.is_locked_here = true)),
         (
@@ -353,4 +364,31 @@ fn codes_without_a_class_are_those_that_only_doctor_reports() {
     for code in FindingCode::ALL {
         assert_eq!(class(code).is_none(), code.command() == "doctor", "{code:?}");
     }
+}
+
+#[test]
+fn finding_carries_all_its_nodes_also_those_that_its_text_only_counts() {
+    let suspects: Vec<subjects::Named> = "abcdefgh".split_inclusive(|_| true).map(Into::into).collect();
+    let finding = facts(|known| known.unconfirmed.suspects = suspects.clone()).findings().remove(0);
+    assert!(finding.what.contains("and 3 more"), "{finding:?}");
+    assert_eq!(finding.nodes, Vec::from_iter(suspects.iter().map(|node| node.id)));
+
+    assert_eq!(sick(Degraded::Slow).findings()[0].nodes, [ME]);
+    assert_eq!(facts(|known| known.autolock.is_locked_here = true).findings()[0].nodes, [ME]);
+    assert_eq!(
+        facts(|known| known.autolock.locked = vec!["m2".into()]).findings()[0].nodes,
+        [well().managers_down[0].id]
+    );
+}
+
+#[test]
+fn remark_of_members_down_is_a_part_of_its_own() {
+    let w2 = NodeId::from_bytes([2; 16]);
+    let with_remark = |known: &mut MemberFacts| {
+        known.down = vec![(w2, "w2".to_owned())];
+        known.autoscaling.keeps_lost_members = true;
+    };
+    let Finding { what, nodes, parts, .. } = facts(with_remark).findings().remove(0);
+    assert_eq!(what, format!("1 member is down: w2; {}", parts[1].what));
+    assert!(parts[1].what.starts_with("forget_after has no effect") && nodes == [w2], "{parts:?}");
 }

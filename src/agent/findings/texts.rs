@@ -9,7 +9,7 @@ use gossipd_core::wire::protocol::Protocol;
 use super::facts::{CaRotation, Facts, MemberFacts};
 use super::refusals::{list, shortened};
 use super::versions::Versions;
-use super::{autoscaling, broken_links, programs};
+use super::{autoscaling, broken_links};
 use crate::agent::daemon::ServiceError;
 use crate::agent::net::refused::{WRONG_CLOCK, differs_from, rejoin_here};
 use crate::agent::protocol_task::messages::IdentityConflict;
@@ -99,6 +99,13 @@ fn report_restore(Restore { has_old_ca, lost }: &Restore) -> Option<(String, Str
 }
 
 impl MemberFacts {
+    /// A second statement of a finding.
+    pub(super) fn remark(&self, code: FindingCode) -> Option<&'static str> {
+        (code == FindingCode::MembersDown && self.autoscaling.keeps_lost_members).then_some(
+            "forget_after has no effect, because this node is isolated or has lost half of the members at once, as on the smaller side of a partition",
+        )
+    }
+
     fn check(&self, code: FindingCode) -> Option<(String, String)> {
         use FindingCode as Code;
         match code {
@@ -106,10 +113,10 @@ impl MemberFacts {
             Code::CertExpired | Code::CertExpiring => self.check_certificate(code),
             Code::NoManager | Code::ManagersDown => self.check_managers(code),
             Code::NotSynced => self.check_sync(),
-            Code::ChecksFailing if !self.failing_checks.is_empty() => report(
+            Code::ChecksFailing if !self.failing_checks.texts.is_empty() => report(
                 format!(
                     "services of this node take no traffic, because their health check fails: {}",
-                    list(&self.failing_checks)
+                    list(&self.failing_checks.texts)
                 ),
                 "repair the service, or correct its check; it takes traffic again as soon as the check passes",
             ),
@@ -148,16 +155,16 @@ impl MemberFacts {
                 .and_then(|conflict| self.report_conflict(conflict))
                 .or_else(|| self.autoscaling.report_copy()),
             Code::LinkBroken if !self.health.reasons.contains(&Degraded::Isolated) => {
-                broken_links::report(&self.broken_links)
+                broken_links::report(&self.broken_links.texts)
             }
             Code::TablesBehind if !self.health.reasons.contains(&Degraded::Isolated) => {
-                super::missing_tables::report(&self.missing_tables)
+                super::missing_tables::report(&self.missing_tables.texts)
             }
             Code::AddressConflict => self.address_conflicts.report(),
             Code::FormerAddress => Some(self.former_address.as_ref()?.report()),
             Code::NeighbourTable => self.neighbours?.report(),
             Code::VersionSkew => self.check_versions(),
-            _ => programs::report(&self.program_reports, code).or_else(|| self.check_keys(code)),
+            _ => self.check_keys(code),
         }
     }
 
@@ -279,7 +286,7 @@ impl MemberFacts {
             count if count >= names.len() => needs,
             _ => format!("{needs}; for the others, {start}"),
         };
-        report(format!("{} {are} down: {}{}", names.len(), list(&names), self.autoscaling.why_not_forgotten()), remedy)
+        report(format!("{} {are} down: {}", names.len(), list(&names)), remedy)
     }
 
     /// The finding that says why members refuse this node's certificate, or this node theirs.

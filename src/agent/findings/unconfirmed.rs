@@ -3,20 +3,21 @@
 use gossipd_core::node::Member;
 use gossipd_core::record::{NodeId, Status};
 
-use super::refusals::{list, name};
+use super::refusals::list;
+use super::subjects::Named;
 
 /// The suspects that do not go down.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Unconfirmed {
-    pub suspects: Vec<String>,
+    pub suspects: Vec<Named>,
     /// Ready members that answer this node over TCP only. Requests to probers and their reports are datagrams.
-    pub without_udp: Vec<String>,
+    pub without_udp: Vec<Named>,
 }
 
 impl Unconfirmed {
     pub(super) fn among(others: &[&Member], suspects: &[NodeId]) -> Self {
         let named = |is_meant: &dyn Fn(&Member) -> bool| {
-            others.iter().filter(|member| is_meant(member)).map(|member| name(member)).collect()
+            others.iter().filter(|member| is_meant(member)).map(|member| Named::of(member)).collect()
         };
         Self {
             suspects: named(&|member| suspects.contains(&member.swim.identity.id)),
@@ -64,8 +65,8 @@ mod tests {
     #[test]
     fn report_names_the_suspect_and_why_no_member_confirms() {
         let what = |without_udp: &[&str], is_copy| {
-            let without_udp = without_udp.iter().map(|name| (*name).to_owned()).collect();
-            Unconfirmed { suspects: vec!["w3".to_owned()], without_udp }.report(is_copy).unwrap().0
+            let without_udp = without_udp.iter().map(|name| (*name).into()).collect();
+            Unconfirmed { suspects: vec!["w3".into()], without_udp }.report(is_copy).unwrap().0
         };
         for (text, cause) in [
             (what(&[], false), "too few other members"),

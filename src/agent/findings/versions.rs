@@ -8,6 +8,8 @@ use gossipd_core::record::Status;
 use gossipd_core::reserved::{Feature, Programs};
 use gossipd_core::wire::protocol::Protocol;
 
+use super::subjects::Named;
+
 /// What this node knows of the other members' versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Versions {
@@ -16,11 +18,11 @@ pub(super) struct Versions {
     /// The latest protocol that all members know.
     pub protocol: Protocol,
     /// Members that speak only older protocols than this node, with their versions.
-    pub too_old: Vec<String>,
+    pub too_old: Vec<Named>,
     /// Members that speak only later protocols than this node, with their versions.
-    pub too_new: Vec<String>,
+    pub too_new: Vec<Named>,
     /// Other running members with a program from before the version before this one, with their versions.
-    pub behind: Vec<String>,
+    pub behind: Vec<Named>,
     /// What a member says that refuses this node's requests because of their protocol.
     pub refusal: Option<String>,
 }
@@ -41,18 +43,22 @@ impl Versions {
     pub(super) fn of(node: &Node, members: &[Member]) -> Self {
         let present = || members.iter().filter(|member| member.status != Status::Left);
         let foreign = |fits: fn(u8, u8) -> bool| {
-            let metas = present().filter_map(|member| member.meta.as_ref());
-            let foreign = metas.filter(|meta| fits(meta.protocols.oldest, meta.protocols.latest));
-            foreign.map(|meta| format!("{} (gossipd {})", meta.hostname, meta.agent_version)).collect()
+            let metas = present().filter_map(|member| Some((member.swim.identity.id, member.meta.as_ref()?)));
+            let foreign = metas.filter(|(_, meta)| fits(meta.protocols.oldest, meta.protocols.latest));
+            foreign
+                .map(|(id, meta)| Named { id, text: format!("{} (gossipd {})", meta.hostname, meta.agent_version) })
+                .collect()
         };
         let others = present().filter(|member| member.status.is_up() && member.swim.identity.id != node.identity().id);
-        let others = others.filter_map(|member| member.meta.as_ref());
+        let others = others.filter_map(|member| Some((member.swim.identity.id, member.meta.as_ref()?)));
         Self {
             upgrade: upgrade(present().filter_map(|member| Some(member.meta.as_ref()?.agent_version.as_str()))),
             protocol: node.lowest_protocol(),
             too_old: foreign(|_, latest| latest < Protocol::OLDEST.0),
             too_new: foreign(|oldest, _| oldest > Protocol::LATEST.0),
-            behind: others.filter_map(|meta| behind(&meta.hostname, Programs::of(meta))).collect(),
+            behind: others
+                .filter_map(|(id, meta)| Some(Named { id, text: behind(&meta.hostname, Programs::of(meta))? }))
+                .collect(),
             refusal: node.refusal().map(str::to_owned),
         }
     }

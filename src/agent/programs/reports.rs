@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use gossipd_client::api::{Problem, ProblemKind, ProgramReport};
-use gossipd_core::record::is_hidden;
+use gossipd_core::record::{NodeId, is_hidden};
 use gossipd_core::reserved::ReportKind;
 
 use crate::agent::mutex::lock;
@@ -15,16 +15,22 @@ use crate::agent::mutex::lock;
 const REPORTS_MAX: usize = 32;
 /// Longest name of a report and longest text, in bytes.
 const TEXT_BYTES_MAX: usize = 500;
+/// Nodes of one report, at most, and its services. Further ones are dropped.
+const SUBJECTS_MAX: usize = 100;
 /// Longest time that a report holds, in seconds.
 const FOR_S_MAX: u32 = 86_400;
 
 /// A problem that a program has reported.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::agent) struct Reported {
-    /// None: the program is not the services agent.
+    /// None: the daemon reports it for a program.
+    pub name: Option<String>,
+    /// None: it is from a user's own program.
     pub kind: Option<ReportKind>,
     pub what: String,
     pub remedy: String,
+    pub nodes: Vec<NodeId>,
+    pub services: Vec<String>,
 }
 
 /// The reports, by their names.
@@ -36,10 +42,14 @@ impl ProgramReports {
     ///
     /// # Errors
     /// `bad-request` if a text is too long or has control characters, `conflict` if there are too many reports.
-    pub(in crate::agent) fn set(&self, name: &str, report: ProgramReport) -> Result<(), Problem> {
+    pub(in crate::agent) fn set(&self, name: &str, mut report: ProgramReport) -> Result<(), Problem> {
+        report.nodes.truncate(SUBJECTS_MAX);
+        report.services.truncate(SUBJECTS_MAX);
         let is_good = |text: &str| text.len() <= TEXT_BYTES_MAX && !text.contains(is_hidden);
         let texts = [Some(name), report.what.as_deref(), Some(&report.remedy)];
-        if !texts.into_iter().flatten().all(is_good) || !(1..=FOR_S_MAX).contains(&report.for_s) {
+        if !texts.into_iter().flatten().chain(report.services.iter().map(String::as_str)).all(is_good)
+            || !(1..=FOR_S_MAX).contains(&report.for_s)
+        {
             return Err(ProblemKind::BadRequest.problem(format!(
                 "a report has texts of up to {TEXT_BYTES_MAX} bytes without control characters, and holds for 1 to {FOR_S_MAX} s"
             )));
@@ -63,7 +73,14 @@ impl ProgramReports {
         let reports = lock(&self.0);
         let current = reports.iter().filter(|(_, (_, until))| *until > now);
         let reported = |(name, (report, _)): (&String, &(ProgramReport, _))| {
-            Some(Reported { kind: ReportKind::of(name), what: report.what.clone()?, remedy: report.remedy.clone() })
+            Some(Reported {
+                name: Some(name.clone()),
+                kind: report.kind.or_else(|| ReportKind::of(name)),
+                what: report.what.clone()?,
+                remedy: report.remedy.clone(),
+                nodes: report.nodes.clone(),
+                services: report.services.clone(),
+            })
         };
         current.filter_map(reported).collect()
     }
@@ -74,7 +91,7 @@ mod tests {
     use super::*;
 
     fn report(what: Option<&str>) -> ProgramReport {
-        ProgramReport { what: what.map(str::to_owned), remedy: "repair it".to_owned(), for_s: 60 }
+        ProgramReport::new(what.map(str::to_owned), "repair it".to_owned(), 60)
     }
 
     #[test]
@@ -84,7 +101,12 @@ mod tests {
         reports.set("a", report(Some("two"))).unwrap();
         assert_eq!(
             reports.current(),
-            [Reported { kind: None, what: "two".to_owned(), remedy: "repair it".to_owned() }]
+            [Reported {
+                name: Some("a".to_owned()),
+                what: "two".to_owned(),
+                remedy: "repair it".to_owned(),
+                ..Reported::default()
+            }]
         );
         reports.set("a", report(None)).unwrap();
         assert_eq!(reports.current(), []);

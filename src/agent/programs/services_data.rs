@@ -135,6 +135,7 @@ pub(in crate::agent) fn waiting(state: &SharedState) -> Option<Reported> {
         kind: Some(ReportKind::DataLacking),
         what: what.to_owned(),
         remedy: remedy.to_owned(),
+        ..Reported::default()
     })
 }
 

@@ -1,10 +1,11 @@
 //! Findings of the daemon, as `status` and `doctor` print them.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use gossipd::cli::table::printable;
 
-use crate::api::{Finding, FindingCode, Severity};
+use crate::api::{Finding, FindingCode, FindingPart, Severity};
 use crate::output::Exit;
 use crate::sentences::on_lines;
 
@@ -41,7 +42,7 @@ pub(crate) fn count(findings: &[Finding]) -> String {
 /// List of findings, with the remedies below each.
 pub(crate) fn list(findings: &[Finding]) -> String {
     let (mut out, findings) = (String::new(), without_repetitions(findings));
-    for (at, Finding { code, severity, node: _, what, remedy }) in findings.iter().enumerate() {
+    for (at, Finding { code, severity, what, remedy, .. }) in findings.iter().enumerate() {
         let _ = writeln!(out, "{}   {:15}   {}", severity.word(), code.word(), printable(what));
         // A remedy for several findings in a row is printed once.
         let next = findings.get(at + 1);
@@ -54,26 +55,24 @@ pub(crate) fn list(findings: &[Finding]) -> String {
 
 /// `program-report` repeats the findings about the services agent. People read each text once, and the other findings name `program-report`.
 fn without_repetitions(findings: &[Finding]) -> Vec<Finding> {
-    let (general, mut others): (Vec<_>, Vec<_>) =
-        findings.iter().cloned().partition(|finding| finding.code == FindingCode::ProgramReport);
-    let without = |all: &str, part: &str| {
-        let rest = format!("; {all}; ").replacen(&format!("; {part}; "), "; ", 1);
-        rest.trim_matches([';', ' ']).to_owned()
-    };
-    for mut general in general {
-        for other in &mut others {
-            let rest = without(&general.what, &other.what);
-            if rest.len() < general.what.len() {
-                (general.what, general.remedy) = (rest, without(&general.remedy, &other.remedy));
-                other.what += " (program-report)";
-            }
+    let reports = findings.iter().filter(|finding| finding.code == FindingCode::ProgramReport);
+    let repeated: BTreeSet<_> = reports.flat_map(|finding| &finding.parts).map(|part| part.code).collect();
+    let once = |finding: &Finding| match finding.code {
+        code if repeated.contains(&code) && code != FindingCode::ProgramReport => {
+            Some(Finding { what: format!("{} (program-report)", finding.what), ..finding.clone() })
         }
-        others.extend((!general.what.is_empty()).then_some(general));
+        _ => with_parts(finding, |part| part.code == finding.code),
+    };
+    findings.iter().filter_map(once).collect()
+}
+
+/// A finding with only some of its parts. `None`: it has parts, and none is left.
+pub(crate) fn with_parts(finding: &Finding, is_kept: impl Fn(&FindingPart) -> bool) -> Option<Finding> {
+    if finding.parts.is_empty() {
+        return Some(finding.clone());
     }
-    others.sort_by_key(|finding| {
-        findings.iter().position(|first| (first.code, first.severity) == (finding.code, finding.severity))
-    });
-    others
+    let parts: Vec<_> = finding.parts.iter().filter(|part| is_kept(part)).cloned().collect();
+    (!parts.is_empty()).then(|| Finding::of_parts(finding.code, finding.severity, parts))
 }
 
 fn counted(count: usize, noun: &str) -> String {
@@ -86,25 +85,26 @@ mod tests {
 
     #[test]
     fn text_of_the_agent_is_listed_once_beside_the_reports_of_other_programs() {
-        let finding = |code, severity, what: &str| Finding {
-            code,
-            severity,
-            node: None,
-            what: what.to_owned(),
-            remedy: what.to_uppercase(),
+        let part = |code, what: &str| FindingPart::new(code, what.to_owned(), what.to_uppercase());
+        let lost = part(FindingCode::DataLost, "a is lost");
+        let with = |others: &[&str]| {
+            let others = others.iter().map(|what| part(FindingCode::ProgramReport, what));
+            [
+                Finding::of_parts(FindingCode::DataLost, Severity::Problem, vec![lost.clone()]),
+                Finding::of_parts(
+                    FindingCode::ProgramReport,
+                    Severity::Warning,
+                    others.chain([lost.clone()]).collect(),
+                ),
+            ]
         };
-        let lost = finding(FindingCode::DataLost, Severity::Problem, "a is lost");
-        let with = |what| [lost.clone(), finding(FindingCode::ProgramReport, Severity::Warning, what)];
-        insta::assert_snapshot!(list(&with("render fails; a is lost")), @"
+        insta::assert_snapshot!(list(&with(&["render fails"])), @"
         problem   data-lost         a is lost (program-report)
                                     A IS LOST
         warning   program-report    render fails
                                     RENDER FAILS
         ");
-        assert_eq!(
-            (count(&with("a is lost")).as_str(), exit(&with("a is lost"))),
-            ("1 problem, 0 warnings", Some(Exit::Problems))
-        );
+        assert_eq!((count(&with(&[])).as_str(), exit(&with(&[]))), ("1 problem, 0 warnings", Some(Exit::Problems)));
     }
 
     #[test]

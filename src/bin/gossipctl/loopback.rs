@@ -78,6 +78,9 @@ fn finding(service: &str, loopback: SocketAddr, registered: SocketAddr) -> Findi
         code: FindingCode::LoopbackOnly,
         severity: Severity::Warning,
         node: None,
+        nodes: Vec::new(),
+        services: vec![service.to_owned()],
+        parts: Vec::new(),
         what: format!(
             "the service {service} accepts connections at {loopback}, and refuses them at {registered}, which clients get"
         ),

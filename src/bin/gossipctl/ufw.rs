@@ -58,6 +58,9 @@ pub(crate) async fn blocked_services(own: &[Endpoint]) -> Vec<Finding> {
             code: FindingCode::Firewall,
             severity: Severity::Warning,
             node: None,
+            nodes: Vec::new(),
+            services: vec![service.to_owned()],
+            parts: Vec::new(),
             what: format!(
                 "ufw blocks {port}/{protocol} on {interface}, so other nodes cannot reach the service {service}"
             ),

@@ -55,8 +55,8 @@ pub use self::network::{
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::services::{
-    ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, ServiceRow,
-    ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
+    ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, ServiceCause,
+    ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
 };
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{
@@ -65,8 +65,8 @@ pub use self::spec::{
     UpdateResponse,
 };
 pub use self::status::{
-    ClusterStatus, Finding, FindingCode, ManagerCounts, NodeCounts, ProfileStatus, ProgramReport, Severity,
-    StatusReport, Upgrade,
+    ClusterStatus, Finding, FindingCode, FindingPart, ManagerCounts, NodeCounts, ProfileStatus, ProgramReport,
+    Severity, StatusReport, Upgrade,
 };
 pub use self::time::parse_time;
 pub use crate::record::near::{
@@ -75,6 +75,7 @@ pub use crate::record::near::{
 };
 pub use crate::record::publish::{PUBLISH_ADDRESS_LABEL, PUBLISH_SUBNETS_MAX, publish_subnets};
 use crate::record::{Availability, ClusterId, NodeId, Protocols, Role, Status};
+pub use gossipd_core::reserved::ReportKind;
 pub use gossipd_core::traffic::Offer;
 
 /// Maximum of the `wait` option of a request.

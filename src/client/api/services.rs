@@ -268,6 +268,46 @@ pub struct ServiceRow {
     pub remedy: String,
     /// The finding of this node that explains it, if there is such a finding.
     pub finding: Option<FindingCode>,
+    /// What has caused it. Programs read this instead of `what`, whose wording may change in any version.
+    #[serde(default)]
+    pub cause: ServiceCause,
+    /// The nodes that the cause concerns: where the task or endpoint is, or which the task waits for.
+    #[serde(default)]
+    pub nodes: Vec<NodeId>,
+}
+
+/// What has caused the state of a service. If its replicas have several causes, that of the replica which has lacked longest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub enum ServiceCause {
+    /// The health check of an endpoint fails, or no server listens on its port.
+    CheckFailing,
+    /// Its node is down.
+    NodeDown,
+    /// Its node is paused.
+    NodePaused,
+    /// The services agent or the Docker Engine of its node does not answer.
+    AgentSilent,
+    /// No node meets the constraints, or has room for the task.
+    NoSuitableNode,
+    /// Too few nodes are reachable to start a task safely.
+    Minority,
+    /// The task waits for its volume or folder, or for an earlier task that may still write there.
+    WaitsForData,
+    /// The stored spec is not valid.
+    InvalidSpec,
+    /// Tasks exit, or do not start.
+    TaskFailed,
+    /// A task exists, and takes no traffic yet.
+    TaskNotReady,
+    /// Its tasks have exited with status 0.
+    TaskComplete,
+    /// No cause is known, or it is one of a newer agent.
+    #[default]
+    #[serde(other)]
+    Other,
 }
 
 /// Why a service is listed.

@@ -1,12 +1,13 @@
 //! API types of `GET /v1/status`: a summary of the node and its cluster, with findings.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterState;
 #[cfg(feature = "schema")]
 use super::schema;
+use super::{ClusterState, ReportKind};
 use crate::record::{Availability, ClusterId, NodeId, Role};
 
 /// Response of `GET /v1/status`: summary of this node and its cluster, with findings.
@@ -322,6 +323,7 @@ finding_codes! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ProgramReport {
     /// What is wrong; `null`: nothing any more.
     pub what: Option<String>,
@@ -331,6 +333,29 @@ pub struct ProgramReport {
     /// How long the report holds, in seconds. The program has to report again before.
     #[cfg_attr(feature = "schema", schema(minimum = 1, maximum = 86_400))]
     pub for_s: u32,
+    /// What kind of problem it is. Your own programs leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<ReportKind>,
+    /// The other nodes that it concerns. The daemon keeps the first 100.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeId>,
+    /// The names of the services that it concerns. The daemon keeps the first 100.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<String>,
+}
+
+impl ProgramReport {
+    /// A report without a kind, nodes or services.
+    pub const fn new(what: Option<String>, remedy: String, for_s: u32) -> Self {
+        Self { what, remedy, for_s, kind: None, nodes: Vec::new(), services: Vec::new() }
+    }
+
+    /// This report with a kind.
+    #[must_use]
+    pub const fn of_kind(mut self, kind: ReportKind) -> Self {
+        self.kind = Some(kind);
+        self
+    }
 }
 
 /// A finding: something that is wrong, and how to fix it.
@@ -342,12 +367,73 @@ pub struct Finding {
     pub code: FindingCode,
     /// Severity of the finding.
     pub severity: Severity,
-    /// Member that the finding is about. `null` for this node, the whole cluster, or a host that is not a member.
+    /// The member that `doctor` has tested. `null` for other findings; see `nodes`.
     pub node: Option<NodeId>,
-    /// What is wrong, with the observed values.
+    /// What is wrong, with the observed values. The wording may change in any version.
     pub what: String,
     /// How to fix it.
     pub remedy: String,
+    /// All nodes that it concerns, also those that `what` only counts. Empty for the whole cluster, or a host that is not a member.
+    #[serde(default)]
+    pub nodes: Vec<NodeId>,
+    /// The names of the services that it concerns.
+    #[serde(default)]
+    pub services: Vec<String>,
+    /// The statements that `what` joins: one for each report of a program. Empty for a single statement of the daemon.
+    #[serde(default)]
+    pub parts: Vec<FindingPart>,
+}
+
+impl Finding {
+    /// A finding without nodes, services or parts.
+    pub const fn new(code: FindingCode, severity: Severity, what: String, remedy: String) -> Self {
+        Self { code, severity, node: None, what, remedy, nodes: Vec::new(), services: Vec::new(), parts: Vec::new() }
+    }
+
+    /// A finding that joins these parts.
+    pub fn of_parts(code: FindingCode, severity: Severity, parts: Vec<FindingPart>) -> Self {
+        let joined = |text: fn(&FindingPart) -> &str| {
+            Vec::from_iter(parts.iter().map(text).filter(|text| !text.is_empty())).join("; ")
+        };
+        let nodes: BTreeSet<_> = parts.iter().flat_map(|part| part.nodes.iter().copied()).collect();
+        let services: BTreeSet<_> = parts.iter().flat_map(|part| part.services.iter().cloned()).collect();
+        let finding = Self::new(code, severity, joined(|part| &part.what), joined(|part| &part.remedy));
+        Self { nodes: Vec::from_iter(nodes), services: Vec::from_iter(services), parts, ..finding }
+    }
+
+    /// This finding as the result of a test of one member.
+    #[must_use]
+    pub fn of_peer(self, peer: NodeId) -> Self {
+        Self { node: Some(peer), nodes: vec![peer], ..self }
+    }
+}
+
+/// One statement of a finding.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct FindingPart {
+    /// The finding that it belongs to. `program-report` also repeats the parts of the findings about the services agent.
+    pub code: FindingCode,
+    /// The name under which a program has reported it. `null`: the daemon has found it.
+    pub report: Option<String>,
+    /// The kind of that report.
+    pub kind: Option<ReportKind>,
+    /// What is wrong.
+    pub what: String,
+    /// How to fix it. It may be empty.
+    pub remedy: String,
+    /// The nodes that it concerns.
+    pub nodes: Vec<NodeId>,
+    /// The names of the services that it concerns.
+    pub services: Vec<String>,
+}
+
+impl FindingPart {
+    /// A statement of the daemon, without nodes or services.
+    pub const fn new(code: FindingCode, what: String, remedy: String) -> Self {
+        Self { code, report: None, kind: None, what, remedy, nodes: Vec::new(), services: Vec::new() }
+    }
 }
 
 #[cfg(test)]

@@ -241,7 +241,14 @@ impl Client {
     /// [`ClientError`].
     pub async fn report_problem(&self, name: &str, report: &ProgramReport) -> Result<ProgramReport, ClientError> {
         let target = format!("/v1/self/reports/{}", percent_encode(name));
-        self.send_json(Method::PUT, &target, report, self.limits.request).await
+        let plain = ProgramReport::new(report.what.clone(), report.remedy.clone(), report.for_s);
+        match self.send_json(Method::PUT, &target, report, self.limits.request).await {
+            // The daemon of the previous version refuses the kind, the nodes and the services.
+            Err(ClientError::Problem(problem)) if problem.status == 400 && plain != *report => {
+                self.send_json(Method::PUT, &target, &plain, self.limits.request).await
+            }
+            answer => answer,
+        }
     }
 
     /// Reports that this program has applied all changes of the event stream up to a revision. While it does, nodes that

@@ -1,10 +1,14 @@
-//! The kinds of problems that the services agent reports to its daemon. A report has no field for its kind, so its name tells the kind.
+//! The kinds of problems that gossipd's own programs report to their daemon.
 //!
 //! To report a new problem, add a [`ReportKind`], tell it through the agent's `cluster/report`, and make its finding in the daemon's
 //! `agent/findings/programs`.
 
-/// What a problem of the services agent is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+use serde::{Deserialize, Serialize};
+
+/// What the report of a program is about. Later versions add kinds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub enum ReportKind {
     /// Published ports, address pools and firewalls.
     Mesh,
@@ -32,11 +36,20 @@ pub enum ReportKind {
     DataLacking,
     /// Other managers lack such data.
     DataOfOthers,
+    /// `gossipctl render` cannot keep its file up to date.
+    Render,
+    /// The command or the heartbeat of `gossipctl notify` fails.
+    Notify,
+    /// The command of `gossipctl register watch` has failed.
+    RegisterWatch,
+    /// A kind that this version does not know.
+    #[serde(other)]
+    Other,
 }
 
 impl ReportKind {
-    /// All kinds.
-    pub const ALL: [Self; 13] = [
+    /// The kinds of the services agent.
+    pub const OF_AGENT: [Self; 13] = [
         Self::Mesh,
         Self::Tunnel,
         Self::Names,
@@ -52,7 +65,7 @@ impl ReportKind {
         Self::DataOfOthers,
     ];
 
-    /// The names of its reports. The daemon lists so many problems of the kind at once.
+    /// The names of the services agent's reports. The daemon lists so many problems of the kind at once.
     pub const fn names(self) -> &'static [&'static str] {
         match self {
             Self::Mesh => &["mesh"],
@@ -68,11 +81,12 @@ impl ReportKind {
             Self::DataLost => &["services-data-lost"],
             Self::DataLacking => &["services-data-lacking"],
             Self::DataOfOthers => &["services-data-of-others"],
+            Self::Render | Self::Notify | Self::RegisterWatch | Self::Other => &[],
         }
     }
 
-    /// The kind of the report with this name. None: it is from another program.
+    /// The kind of a report that names none, as those of the previous version's agent. None: it is from another program.
     pub fn of(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.names().contains(&name))
+        Self::OF_AGENT.into_iter().find(|kind| kind.names().contains(&name))
     }
 }

@@ -207,6 +207,25 @@ pub(crate) enum Wait {
     Unsurveyed(Place),
 }
 
+impl Wait {
+    /// The machines that the task waits for, or that have the copies in question.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        match self {
+            Self::Home { node, .. }
+            | Self::Moved((node, _))
+            | Self::Unlisted((node, _))
+            | Self::Unsurveyed((node, _))
+            | Self::Reader { why: Unread::At(node, _), .. } => vec![*node],
+            Self::Apart { node, other: (other, _), .. } | Self::Reader { why: Unread::Apart(node, other), .. } => {
+                vec![*node, *other]
+            }
+            Self::Unclear(copies) | Self::Occupied(copies) => copies.iter().map(|(node, _)| *node).collect(),
+            Self::Folder { home, .. } => vec![home.node],
+            Self::Reader { why: Unread::Unplaced, .. } => Vec::new(),
+        }
+    }
+}
+
 /// Why a reader does not get to the copy of its writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unread {

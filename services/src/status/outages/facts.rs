@@ -3,9 +3,10 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd::api::FindingCode;
+use gossipd::api::{FindingCode, ServiceCause};
 use gossipd::record::{Availability, NodeId};
 
+use super::cause::Cause;
 use crate::cluster::ListedTask;
 use crate::model::document::{Document, Spec as _};
 use crate::model::mutants::Mutant;
@@ -64,6 +65,7 @@ pub(super) struct SlotFacts<'a> {
     /// Why no task serves, in the words of `service ps`, and the finding that would say more.
     pub(super) reason: String,
     pub(super) finding: Option<FindingCode>,
+    pub(super) cause: Cause,
     /// See [`Listing::awaited_nodes`]. With their host names.
     pub(super) awaited: BTreeMap<NodeId, String>,
 }
@@ -77,6 +79,7 @@ pub(super) enum UpdateFacts {
         updated: usize,
         limit_ms: u64,
         reason: String,
+        cause: Cause,
     },
     Paused(String),
 }
@@ -148,14 +151,17 @@ impl Listing {
         let pending = LazyCell::new(|| {
             BTreeMap::from_iter(self.unrecorded(document).into_iter().map(|row| ((row.slot, row.node), row.reason)))
         });
-        if Mutant::HidesUnplacedSlots.is_active() {
-            open.retain(|place| pending.get(place).is_none_or(|reason| !reason.starts_with("no suitable node")));
+        let placement = LazyCell::new(|| self.placement_cause(document));
+        if Mutant::HidesUnplacedSlots.is_active() && *placement == Some(ServiceCause::NoSuitableNode) {
+            open.retain(|place| !pending.contains_key(place));
         }
         let slot = |place| {
             let tasks = tasks.remove(&place).unwrap_or_default();
             let mut slot = self.slot(spec, &tasks);
             if slot.serving.is_empty() {
                 (slot.reason, slot.finding) = self.reason(document, place, &tasks, pending.get(&place));
+                let (live, last) = (latest(slot.live.iter().copied()), latest(tasks.iter().copied()));
+                slot.cause = self.slot_cause(document, place, live, last, || *placement);
                 slot.step = self.step(document, &tasks, &slot.reason);
                 let awaited = self.awaited_nodes(document, place, &slot.live).into_iter();
                 slot.awaited = awaited.map(|node| (node, self.tables.host_name(node))).collect();
@@ -166,7 +172,9 @@ impl Listing {
         let update = self.update(document, &slots, done.len());
         let nowhere = self.without_node(document);
         let has_no_node = nowhere.is_some();
-        slots.extend(nowhere.map(|reason| ((0, None), SlotFacts { reason, ..SlotFacts::default() })));
+        slots.extend(nowhere.map(|reason| {
+            ((0, None), SlotFacts { reason, cause: Cause::new(ServiceCause::NoSuitableNode), ..SlotFacts::default() })
+        }));
         Facts {
             document,
             done: done.len(),
@@ -240,7 +248,7 @@ impl Listing {
     }
 
     /// Whether the records of a node follow its containers.
-    fn can_tell(&self, node: NodeId) -> bool {
+    pub(super) fn can_tell(&self, node: NodeId) -> bool {
         self.is_up(node) && self.workers.contains(&node)
     }
 
@@ -373,7 +381,18 @@ impl Listing {
         let reason = live()
             .find_map(|task| self.remark(task, document).or_else(|| task.record.error.clone()))
             .or_else(|| failed.map(error_of));
+        let has_error = failed.is_some() || live().any(|task| task.record.error.is_some());
+        let of_node = |task: &ListedTask| {
+            let kind = if self.is_up(task.node) { ServiceCause::AgentSilent } else { ServiceCause::NodeDown };
+            (!self.can_tell(task.node)).then(|| Cause { kind, nodes: vec![task.node] })
+        };
+        let cause = live()
+            .find_map(|task| self.obstacle_cause(document, task.record.slot).or_else(|| of_node(task)))
+            .or_else(|| {
+                has_error.then_some(ServiceCause::TaskFailed).or_else(|| self.placement_cause(document)).map(Cause::new)
+            });
         UpdateFacts::Going {
+            cause: cause.unwrap_or_default(),
             updated: done + slots.values().filter(|slot| slot.serving.iter().any(is_new)).count(),
             limit_ms: delays.into_iter().fold(PROGRESS_MS, u64::saturating_add),
             reason: reason.or_else(|| self.why_unplaced(document, &self.planned(document))).unwrap_or_default(),

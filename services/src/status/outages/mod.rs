@@ -4,6 +4,7 @@
 //! | module | part |
 //! |---|---|
 //! | [`facts`] | what the tables say about a service now |
+//! | [`cause`] | why a slot is unserved, for programs |
 //! | [`slot`] | since when a slot is unserved, and whether that is too long |
 //! | [`crash_loop`] | when the failures of a slot are a loop |
 //! | [`dead_nodes`] | which nodes that are down a slot waits for |
@@ -16,6 +17,7 @@
 
 #[cfg(feature = "bench")]
 pub(crate) mod bench;
+mod cause;
 mod crash_loop;
 mod dead_nodes;
 mod facts;

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd::api::{ContainerService, ContainerState, CrashLoop, ServiceRow, ServiceState, WaitingSlots};
+use gossipd::api::{ContainerService, ContainerState, CrashLoop, ServiceCause, ServiceRow, ServiceState, WaitingSlots};
 
 use super::Moment;
+use super::cause::Cause;
 use super::crash_loop::Streak;
 use super::facts::{Facts, Place, UpdateFacts};
 use super::slot::{GAP_MS, Slot};
@@ -37,6 +38,7 @@ struct Update {
     updated: usize,
     limit_ms: u64,
     reason: String,
+    cause: Cause,
 }
 
 /// What the judge remembers of a service.
@@ -137,13 +139,13 @@ impl Watched {
             // To Docker's clients, the update goes on for a moment whenever a failing task starts again.
             (Some(known), _) if known.is_paused => Some(known),
             (_, UpdateFacts::Paused(reason)) => Some(Update { since_ms, is_paused: true, reason, ..Update::default() }),
-            (Some(known), UpdateFacts::Going { updated, limit_ms, reason })
+            (Some(known), UpdateFacts::Going { updated, limit_ms, reason, cause })
                 if updated <= known.updated && !moment.is_first =>
             {
-                Some(Update { limit_ms, reason, ..known })
+                Some(Update { limit_ms, reason, cause, ..known })
             }
-            (_, UpdateFacts::Going { updated, limit_ms, reason }) => {
-                Some(Update { since_ms, is_paused: false, updated, limit_ms, reason })
+            (_, UpdateFacts::Going { updated, limit_ms, reason, cause }) => {
+                Some(Update { since_ms, is_paused: false, updated, limit_ms, reason, cause })
             }
         };
     }
@@ -225,7 +227,7 @@ impl Watched {
 
     pub(super) fn rows(&self, now_ms: u64, unix_ms: u64) -> Vec<ServiceRow> {
         let (name, (serving, wanted)) = (&self.name, self.replicas(now_ms));
-        let row = |state, for_ms: u64, what: &str, remedy| {
+        let row = |state, for_ms: u64, what: &str, remedy, cause: Cause| {
             let what = printable(&without_template(what.trim_end_matches(": ")), TEXT_CHARS_MAX);
             ServiceRow {
                 name: name.clone(),
@@ -236,6 +238,8 @@ impl Watched {
                 what,
                 remedy,
                 finding: None,
+                cause: cause.kind,
+                nodes: cause.nodes,
             }
         };
         let of_tasks = match self.verdict(now_ms) {
@@ -252,17 +256,18 @@ impl Watched {
                     for_ms,
                     &what,
                     format!("if it should keep running: docker service update --restart-condition any {name}"),
+                    Cause::new(ServiceCause::TaskComplete),
                 ))
             }
             Verdict::Listed(state) => self.worst_slot(now_ms).map(|slot| {
-                let (reason, remedy) = self.explain(slot, now_ms);
+                let (reason, remedy, cause) = self.explain(slot, now_ms);
                 let (for_ms, how) = match slot.overdue_ms(now_ms) {
                     Some(for_ms) if state == ServiceState::Down => (for_ms.min(now_ms - self.served_ms), ""),
                     Some(for_ms) => (for_ms, ""),
                     None => (slot.failures(now_ms).last().map_or(0, |(age_ms, _)| age_ms), ", with failures"),
                 };
                 let what = format!("{serving} of {wanted} tasks{how} for {}: {reason}", span(for_ms));
-                ServiceRow { finding: slot.finding, ..row(state, for_ms, &what, remedy) }
+                ServiceRow { finding: slot.finding, ..row(state, for_ms, &what, remedy, cause) }
             }),
         };
         let of_update = self.update_verdict(now_ms, unix_ms).map(|(state, for_ms, reason)| {
@@ -276,7 +281,9 @@ impl Watched {
             // A second rollback would bring the failed spec back.
             let is_back = self.is_rollback || self.rollback.is_some();
             let back = if is_back { String::new() } else { format!("; or run 'docker service rollback {name}'") };
-            row(state, for_ms, &what, format!("deploy a corrected spec{back}"))
+            let stuck = self.update.as_ref().filter(|_| state == ServiceState::Stuck);
+            let cause = stuck.map_or(Cause::new(ServiceCause::TaskFailed), |update| update.cause.clone());
+            row(state, for_ms, &what, format!("deploy a corrected spec{back}"), cause)
         });
         of_tasks.into_iter().chain(of_update).collect()
     }
@@ -350,23 +357,28 @@ impl Watched {
         self.slots.values().rev().max_by_key(|slot| (slot.overdue_ms(now_ms), slot.failures(now_ms).count()))
     }
 
-    /// The reason and the remedy. They stay the same while failing tasks come and go.
-    fn explain(&self, slot: &Slot, now_ms: u64) -> (String, String) {
+    /// The reason, the remedy and the cause. They stay the same while failing tasks come and go.
+    fn explain(&self, slot: &Slot, now_ms: u64) -> (String, String, Cause) {
         let name = &self.name;
         if self.has_no_node {
             let remedy = format!("let a node meet its constraints; or run 'docker service rm {name}'");
-            return (slot.reason.clone(), remedy);
+            return (slot.reason.clone(), remedy, slot.cause.clone());
         }
         let tasks = self.remedy_of_tasks();
         let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(error)) else {
-            return (if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(), tasks);
+            return (
+                if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(),
+                tasks,
+                slot.cause.clone(),
+            );
         };
         let count =
             self.slots.values().flat_map(|slot| slot.failures(now_ms)).filter(|(_, other)| *other == error).count();
         let failed = if count == 1 { "1 task has".to_owned() } else { format!("{count} tasks have") };
+        let cause = Cause::new(ServiceCause::TaskFailed);
         match exit_code(error) {
-            Some(code) => (format!("{failed} ended with exit code {code}"), self.remedy_of_logs()),
-            None => (format!("{failed} failed: {error}"), tasks),
+            Some(code) => (format!("{failed} ended with exit code {code}"), self.remedy_of_logs(), cause),
+            None => (format!("{failed} failed: {error}"), tasks, cause),
         }
     }
 }

@@ -6,6 +6,7 @@ use gossipd::api::FindingCode;
 use gossipd::record::NodeId;
 
 use super::Moment;
+use super::cause::Cause;
 use super::crash_loop::{STABLE_MS, Streak};
 use super::facts::{End, SlotFacts, Step};
 use crate::cluster::ListedTask;
@@ -98,6 +99,7 @@ pub(super) struct Slot {
     pub(super) may_serve: bool,
     pub(super) reason: String,
     pub(super) finding: Option<FindingCode>,
+    pub(super) cause: Cause,
     /// See [`SlotFacts::awaited`].
     pub(super) awaited: BTreeMap<NodeId, String>,
     pub(super) streak: Streak,
@@ -165,6 +167,7 @@ impl Slot {
         self.tasks.extend(facts.ends.iter().map(|(task, _)| (task.name.clone(), true)));
         (self.gap, self.version, self.may_serve) = (Some(gap), version, facts.may_serve);
         (self.reason, self.finding) = (facts.reason, facts.finding);
+        self.cause = facts.cause;
         self.awaited = facts.awaited;
         failed
     }

@@ -42,12 +42,13 @@ impl VolumeProblems {
                 if matches!(wait, Wait::Unsurveyed(_)) {
                     continue;
                 }
-                let problem = Advice { machines, service: name, slot }.of_wait(&wait);
+                let problem =
+                    Advice { machines, service: name, slot }.of_wait(&wait).of_nodes(wait.nodes()).of_service(name);
                 waiting.push(Problem { what: format!("task {name}.{slot} {}", problem.what), ..problem });
             }
             for found @ (_, copy, remark) in &remarks(view, &service) {
                 if !matches!(remark, Remark::OtherCopy { .. }) || named_copies.insert(copy.clone()) {
-                    remarked.push(advice::of_remark(machines, name, found));
+                    remarked.push(advice::of_remark(machines, name, found).of_nodes([copy.0]).of_service(name));
                 }
             }
         }

@@ -172,7 +172,7 @@ fn unresolved(name: &str, why: &str) -> Finding {
 }
 
 const fn problem(code: FindingCode, what: String, remedy: String) -> Finding {
-    Finding { code, severity: Severity::Problem, node: None, what, remedy }
+    Finding::new(code, Severity::Problem, what, remedy)
 }
 
 /// The finding about a host, if there is one.

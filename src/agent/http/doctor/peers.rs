@@ -90,7 +90,7 @@ pub(super) fn findings_about(check: &PeerCheck, view: Option<&PeerView>, own: &O
     let name = check.hostname.clone().unwrap_or_else(|| check.id.to_string());
     let mut out = Vec::new();
     let mut add = |code, severity, what: String, remedy: String| {
-        out.push(Finding { code, severity, node: Some(check.id), what, remedy });
+        out.push(Finding::new(code, severity, what, remedy).of_peer(check.id));
     };
     if view.is_none() {
         let (what, remedy) = unreached(check, &name, own);

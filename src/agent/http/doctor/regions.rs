@@ -46,13 +46,7 @@ pub(super) fn findings<'a>(results: impl Iterator<Item = (&'a Member, &'a PathRe
 impl Region {
     fn findings(&self, name: Option<&str>) -> Vec<Finding> {
         let to = name.map_or_else(|| "nodes without a region".to_owned(), |name| format!("region {name}"));
-        let finding = |code, what, remedy: &str| Finding {
-            code,
-            severity: Severity::Warning,
-            node: None,
-            what,
-            remedy: remedy.to_owned(),
-        };
+        let finding = |code, what, remedy: &str| Finding::new(code, Severity::Warning, what, remedy.to_owned());
         let slow = self.rtt.filter(|rtt| *rtt >= SLOW).map(|rtt| {
             let what = format!("the round trip to {to} takes at least {} ms", rtt.as_millis());
             finding(

@@ -43,15 +43,15 @@ async fn stalls(peer: &PeerCheck, config: Arc<ClientConfig>, timeout: Duration) 
 
 fn finding(peer: &PeerCheck) -> Finding {
     let name = peer.hostname.clone().unwrap_or_else(|| peer.id.to_string());
-    Finding {
-        code: FindingCode::TransferStalls,
-        severity: Severity::Problem,
-        node: Some(peer.id),
-        what: format!(
+    Finding::new(
+        FindingCode::TransferStalls,
+        Severity::Problem,
+        format!(
             "a small request to {name} is answered over TCP, and a large transfer stalls: the way drops large packets"
         ),
-        remedy: remedy(),
-    }
+        remedy(),
+    )
+    .of_peer(peer.id)
 }
 
 /// What helps against a way that drops large TCP packets.

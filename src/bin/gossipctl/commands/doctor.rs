@@ -125,12 +125,13 @@ fn firewall_finding(diagnosis: &Diagnosis, status: &str) -> Option<Finding> {
         .map(|protocol| format!("{port}/{protocol}"))
         .collect();
     let ports = blocked.join(" and ");
-    (!blocked.is_empty()).then(|| Finding {
-        code: FindingCode::Firewall,
-        severity: Severity::Problem,
-        node: None,
-        what: format!("ufw blocks {ports} on {interface}"),
-        remedy: format!("open {ports} on this machine: ufw allow in on {interface} to any port {port}"),
+    (!blocked.is_empty()).then(|| {
+        Finding::new(
+            FindingCode::Firewall,
+            Severity::Problem,
+            format!("ufw blocks {ports} on {interface}"),
+            format!("open {ports} on this machine: ufw allow in on {interface} to any port {port}"),
+        )
     })
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::api::watch::{Topic, Values};
-use crate::api::{MemberFilter, ProgramReport, RegisterRequest, SpecEntry};
+use crate::api::{MemberFilter, ProgramReport, RegisterRequest, ReportKind, SpecEntry};
 use crate::client::{Client, Notice, Update, WatchOptions};
 use crate::follow::next_notice;
 use crate::names::{Names, unconfirmed};
@@ -152,14 +152,10 @@ async fn report(client: &Client, name: &str, command: Option<&str>, mut last_end
             return;
         }
         let failure = last_end.borrow_and_update().filter(|status| !status.success());
-        let report = ProgramReport {
-            what: failure
-                .map(|status| format!("the command of 'gossipctl register watch {name}' has failed ({status})")),
-            remedy: format!(
+        let report = ProgramReport::new(failure
+                .map(|status| format!("the command of 'gossipctl register watch {name}' has failed ({status})")), format!(
                 "repair the command of --exec, then restart the watch, or run 'gossipctl register set {name} VALUE' on a manager"
-            ),
-            for_s: REPORT_S,
-        };
+            ), REPORT_S).of_kind(ReportKind::RegisterWatch);
         // Without write access, the warning on stderr is all. A report that is not ended expires.
         let _ = client.report_problem(&key, &report).await;
         pause = failure.map_or(Duration::MAX, |_| REPORT_INTERVAL);

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::command::{Exec, USUAL};
 use super::lost_reload::LostReload;
-use crate::api::ProgramReport;
+use crate::api::{ProgramReport, ReportKind};
 use crate::client::Client;
 use crate::files::{NewFile, beside, is_special};
 use crate::output::{Exit, Failure, warn};
@@ -254,7 +254,8 @@ impl Job {
             (None, None) => (String::new(), ""),
         };
         let what = shortened(format!("{failure}, so the file is out of date"));
-        let report = ProgramReport { what: has_failed.then_some(what), remedy: remedy.to_owned(), for_s: REPORT_S };
+        let report =
+            ProgramReport::new(has_failed.then_some(what), remedy.to_owned(), REPORT_S).of_kind(ReportKind::Render);
         if client.report_problem(&report_name(&path), &report).await.is_ok() {
             self.is_reported = has_failed;
         }
@@ -287,9 +288,8 @@ async fn report_slowness(client: &Client, path: &str, is_reported: &mut bool) ->
             "run the command of --exec by hand to see why it is slow; --exec-timeout sets its limit".to_owned();
         *is_reported = true;
         // Without a daemon, the warning is in the log only.
-        let _ = client
-            .report_problem(&report_name(path), &ProgramReport { what: Some(what), remedy, for_s: REPORT_S })
-            .await;
+        let report = ProgramReport::new(Some(what), remedy, REPORT_S).of_kind(ReportKind::Render);
+        let _ = client.report_problem(&report_name(path), &report).await;
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use gossipd::cli::table::printable;
 
 use super::job::{report_name, shortened};
-use crate::api::ProgramReport;
+use crate::api::{ProgramReport, ReportKind};
 use crate::client::Client;
 
 /// How long the daemon lists the error, in seconds. Each restart renews it, and a start that succeeds ends it.
@@ -23,7 +23,7 @@ pub(crate) async fn report(socket: &Path, output: &Path, error: &str) {
     let what =
         format!("'gossipctl render --output {path}' cannot run, so the file is out of date: {}", printable(error));
     let remedy = "correct its template or its options; the unit gossipd-render@ starts it again by itself".to_owned();
-    let report = ProgramReport { what: Some(shortened(what)), remedy, for_s: REPORT_S };
+    let report = ProgramReport::new(Some(shortened(what)), remedy, REPORT_S).of_kind(ReportKind::Render);
 
     // Without a daemon or write access, the error is in the log only.
     if let Ok(client) = Client::connect(socket).await {
