@@ -1,6 +1,6 @@
 //! Stories about what `gossipctl status` and the metrics say of services.
 
-use gossipd::api::{ContainerService, ContainerState, FindingCode, ServiceState, ServicesStatus};
+use gossipd::api::{ContainerService, ContainerState, FindingCode, ServiceCause, ServiceState, ServicesStatus};
 use gossipd::record::Availability;
 use serde_json::{Value, json};
 
@@ -53,6 +53,19 @@ fn assert_rows(judge: &Judge, expected: &[&str]) {
         status.unknown.is_none() && rows.len() == expected.len() && rows.iter().zip(expected).all(fits),
         "{rows:#?}\n{expected:#?}"
     );
+
+    // Programs read the cause, and people the words, so both have to agree.
+    for row in &status.rows {
+        let causes = [
+            ("no suitable node", &[ServiceCause::NoSuitableNode][..]),
+            ("ended with exit code", &[ServiceCause::TaskFailed]),
+            ("the node is down", &[ServiceCause::NodeDown, ServiceCause::WaitsForData]),
+            ("all have ended with 0", &[ServiceCause::TaskComplete]),
+        ];
+        let expected = causes.iter().find(|(words, _)| row.what.contains(words));
+        assert!(expected.is_none_or(|(_, causes)| causes.contains(&row.cause)), "{row:?}");
+        assert!(row.cause != ServiceCause::NodeDown || !row.nodes.is_empty(), "{row:?}");
+    }
 }
 
 async fn assert_rows_for(seconds: u64, judge: &Judge, expected: &[&str]) {

@@ -1,19 +1,19 @@
 //! Which alerts a snapshot shows. An alert is an outage or a warning, as `classes` decides. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::classes::{self, Class, Kind, Source, Via};
-use super::snapshot::{Snapshot, Standing, host_of, is_absent, is_drained, is_off, mentions};
+use super::snapshot::{Snapshot, Standing, host_of, is_absent, is_drained, is_off};
 use crate::api::{
-    ContainerState, Finding, FindingCode, Member, RegisteredService, RegisteredState, ServiceRow, ServiceState,
+    ContainerState, Finding, FindingCode, Member, RegisteredService, RegisteredState, ServiceCause, ServiceRow,
+    ServiceState,
 };
+use crate::findings::with_parts;
 use crate::record::{NodeId, Status};
 
 /// The [`Key::id`] of a daemon that is in no cluster.
 const OUTSIDE: &str = "outside";
-/// The finding `members-suspect` names so many members.
-const SUSPECTS_NAMED_MAX: usize = 5;
 /// Managers that fail within this time are one incident.
 const TOGETHER: Duration = Duration::from_secs(30);
 /// A replica that loses its node so near to a drain has lost it by the drain.
@@ -70,9 +70,9 @@ pub(super) struct View<'a> {
 
 type Alerts = BTreeMap<Key, Alert>;
 
-/// The beginning of the report about a command that fails.
-pub(super) fn failing_command(notifier: &str) -> String {
-    format!("the command of 'gossipctl notify {notifier}' fails")
+/// The name of a notifier's report about its failing command.
+pub(super) fn command_report(notifier: &str) -> String {
+    format!("notify-{notifier}")
 }
 
 impl Key {
@@ -190,7 +190,6 @@ impl View<'_> {
         let alert = Alert {
             name: code.word().to_owned(),
             is_own: via != Via::Cluster,
-            is_consequence: kind.is_warning() && via != Via::Own && self.follows_from_absent_node(code, what),
             ..self.of_own_node(&format!("is {verb} on {}", self.snapshot.host), what)
         };
         Some((Key::new(kind, code.word()), alert))
@@ -206,16 +205,16 @@ impl View<'_> {
                 continue;
             }
 
+            let is_about_others = classes::of_finding(finding) != Class::Warning(Via::Own);
+            alert.is_consequence = key.kind.is_warning() && is_about_others && self.follows_from_absent_node(finding);
             if finding.code == FindingCode::ManagersDown {
                 let Some(manager) = self.last_manager_without_alert() else { continue };
                 alert.nodes = vec![manager.id];
                 alert.begun = self.snapshot.time_of(&manager.since);
             }
             if finding.code == FindingCode::ProgramReport {
-                alert.detail = self.further_reports(finding);
-                if alert.detail.is_empty() {
-                    continue;
-                }
+                let Some(further) = self.further_reports(finding) else { continue };
+                alert.detail = further.what;
             }
             all.insert(key, alert);
         }
@@ -231,34 +230,28 @@ impl View<'_> {
 
     /// `program-report` joins all reports. Those of the services agent have findings of their own, and a notifier whose command fails
     /// cannot send that.
-    fn further_reports(&self, reports: &Finding) -> String {
-        let others = self.snapshot.findings.iter().filter(|finding| finding.code != reports.code);
-        let duplicates: BTreeSet<_> = others.flat_map(|finding| finding.what.split("; ")).collect();
-        let own = failing_command(&self.snapshot.notifier);
-        let further = reports.what.split("; ").filter(|part| !duplicates.contains(part) && !part.starts_with(&own));
-        Vec::from_iter(further).join("; ")
+    fn further_reports(&self, reports: &Finding) -> Option<Finding> {
+        let own = Some(command_report(&self.snapshot.notifier));
+        with_parts(reports, |part| part.code == reports.code && part.report != own)
     }
 
     /// A drain only explains problems with tasks, and with the work on its machine. Many clusters keep a manager drained for good, and its
     /// broken link or missing data must not stay silent.
-    fn follows_from_absent_node(&self, code: FindingCode, what: &str) -> bool {
+    fn follows_from_absent_node(&self, finding: &Finding) -> bool {
         use FindingCode::{MembersFlapping, NetworkTrouble, ServiceTrouble, VolumeTrouble};
-        if matches!(code, MembersFlapping | NetworkTrouble | ServiceTrouble | VolumeTrouble) {
-            return self.mentions_absent_node(what);
-        }
-        self.snapshot.members.values().any(|member| is_off(member) && mentions(what, member))
-    }
-
-    fn mentions_absent_node(&self, text: &str) -> bool {
-        self.snapshot.members.values().any(|member| is_absent(member) && mentions(text, member))
+        let may_follow_from_drain =
+            matches!(finding.code, MembersFlapping | NetworkTrouble | ServiceTrouble | VolumeTrouble);
+        let explains: fn(&Member) -> bool = if may_follow_from_drain { is_absent } else { is_off };
+        let mut reports = finding.parts.iter().filter(|part| part.report.is_some());
+        self.snapshot.any_of(&finding.nodes, explains)
+            && reports.all(|part| self.snapshot.any_of(&part.nodes, explains))
     }
 
     fn add_nodes(&self, all: &mut Alerts) {
         let snapshot = self.snapshot;
-        let suspects = snapshot.members.values().filter(|member| member.status == Status::Suspect).count();
         let stays_suspect = |member: &Member| {
             let Some(finding) = snapshot.finding(FindingCode::MembersSuspect) else { return false };
-            member.status == Status::Suspect && (suspects > SUSPECTS_NAMED_MAX || mentions(&finding.what, member))
+            member.status == Status::Suspect && finding.nodes.contains(&member.id)
         };
 
         for member in snapshot.members.values() {
@@ -295,8 +288,9 @@ impl View<'_> {
     fn add_blind_manager(&self, all: &mut Alerts) {
         let snapshot = self.snapshot;
         let Some(reason) = &snapshot.services.unknown else { return };
-        let is_locked =
-            snapshot.finding(FindingCode::ManagerLocked).is_some_and(|locked| locked.what.contains("this node"));
+        let is_locked = snapshot
+            .finding(FindingCode::ManagerLocked)
+            .is_some_and(|locked| snapshot.me.is_some_and(|me| locked.nodes.contains(&me)));
         if !snapshot.is_manager() || is_locked {
             return;
         }
@@ -340,7 +334,7 @@ impl View<'_> {
     fn lacks_absent_node(&self, row: &ServiceRow) -> bool {
         let snapshot = self.snapshot;
         let is_waiting = snapshot.container(&row.name).is_some_and(|service| service.waiting.is_some());
-        if is_waiting || row.finding == Some(FindingCode::MembersDown) || self.mentions_absent_node(&row.what) {
+        if is_waiting || row.cause == ServiceCause::NodeDown || snapshot.any_of(&row.nodes, is_absent) {
             return true;
         }
 
@@ -352,7 +346,7 @@ impl View<'_> {
                 None => true,
             }
         };
-        row.what.contains("no suitable node")
+        row.cause == ServiceCause::NoSuitableNode
             && snapshot.members.values().any(|member| is_absent(member) && has_taken_room(member))
     }
 

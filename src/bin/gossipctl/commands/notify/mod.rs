@@ -45,7 +45,7 @@ use self::decide::{Memory, Settings, decide};
 use self::message::Message;
 use self::post::{Board, Post};
 use self::snapshot::{Snapshot, Standing};
-use crate::api::{Endpoint, EndpointFilter, MemberFilter, ProgramReport};
+use crate::api::{Endpoint, EndpointFilter, MemberFilter, ProgramReport, ReportKind};
 use crate::client::{Client, ClientError};
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::question;
@@ -343,25 +343,26 @@ impl Notifier<'_> {
         Post { instance: self.instance, is_manager: snapshot.is_manager(), is_failing, ..self.memory.post() }
     }
 
-    /// Makes a finding of a command that fails.
+    /// Makes a finding of a command or a heartbeat that fails.
     async fn report(&mut self, client: &Client) {
         let name = &self.args.name;
-        let of_command = self.why_failing().map(|error| format!("{} ({error})", alerts::failing_command(name)));
+        let of_command =
+            self.why_failing().map(|error| format!("the command of 'gossipctl notify {name}' fails ({error})"));
         let heartbeat_error = self.pulse.borrow().heartbeat_error.clone();
         let of_heartbeat =
             heartbeat_error.map(|error| format!("the heartbeat command of 'gossipctl notify {name}' fails ({error})"));
-        let what =
-            Some(Vec::from_iter(of_command.into_iter().chain(of_heartbeat)).join("; ")).filter(|what| !what.is_empty());
-        if what.is_none() && !self.has_finding {
+        let has_failure = of_command.is_some() || of_heartbeat.is_some();
+        if !std::mem::replace(&mut self.has_finding, has_failure) && !has_failure {
             return;
         }
 
-        self.has_finding = what.is_some();
         let remedy = format!(
             "repair it, and it is tried again within five minutes: 'journalctl -u gossipd-notify@{name}' has its output"
         );
-        let report = ProgramReport { what, remedy, for_s: FINDING_S };
-        // A notifier that may not write has warned of that.
-        let _ = timeout(SNAPSHOT_DEADLINE, client.report_problem(&format!("notify-{name}"), &report)).await;
+        for (key, what) in [(alerts::command_report(name), of_command), (format!("heartbeat-{name}"), of_heartbeat)] {
+            let report = ProgramReport::new(what, remedy.clone(), FINDING_S).of_kind(ReportKind::Notify);
+            // A notifier that may not write has warned of that.
+            let _ = timeout(SNAPSHOT_DEADLINE, client.report_problem(&key, &report)).await;
+        }
     }
 }

@@ -80,13 +80,6 @@ pub(super) fn host_of(member: &Member) -> String {
     member.hostname.clone().unwrap_or_else(|| member.id.to_string())
 }
 
-/// Whether a text of the daemon has the host name of a member as a word. Findings have no field for the nodes that they are about.
-pub(super) fn mentions(text: &str, member: &Member) -> bool {
-    let host = host_of(member);
-    let mut words = text.split(|letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter));
-    words.any(|word| word.trim_end_matches('.') == host)
-}
-
 impl Snapshot {
     /// Whether the daemon lists all members.
     pub(super) fn is_settled(&self) -> bool {
@@ -95,6 +88,11 @@ impl Snapshot {
 
     pub(super) fn finding(&self, code: FindingCode) -> Option<&Finding> {
         self.findings.iter().find(|finding| finding.code == code)
+    }
+
+    /// Whether one of these nodes is a member with a property.
+    pub(super) fn any_of(&self, nodes: &[NodeId], property: fn(&Member) -> bool) -> bool {
+        nodes.iter().filter_map(|id| self.members.get(id)).any(property)
     }
 
     pub(super) fn managers(&self) -> impl Iterator<Item = &Member> {

@@ -1,6 +1,7 @@
 //! Stories for [`decide`]: three notifiers look once a second, and read each other's posts.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
@@ -9,7 +10,7 @@ use super::decide::{Memory, Settings, decide};
 use super::message::Message;
 use super::post::{Peer, Post};
 use super::snapshot::{Snapshot, Standing};
-use crate::api::{ManagerStatus, Member, SHUTDOWN_KEY, STORAGE_KEY};
+use crate::api::{FindingCode, ManagerStatus, Member, SHUTDOWN_KEY, STORAGE_KEY};
 use crate::record::{Availability, NodeId, Role, Status};
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
@@ -32,8 +33,9 @@ type World = BTreeMap<String, (String, u64)>;
 /// - Names that begin with `s` are registered services on `d`: a state of the API, `gone`, or `none`.
 /// - `shop` is a service of containers: see [`Seen::shop`]. `update` is the state of its update.
 /// - `daemon` is `well`, `isolated`, `unsynced`, `left` or `away`.
-/// - `finding` and `warning` are `none`, or codes with `+` between them. A text may follow a code after `:`, with `_` for blanks.
-/// - `warnings=on` is the option.
+/// - `finding` and `warning` are `none`, or codes with `+` between them. After `:` may follow the letters of its nodes, or
+///   its parts with `/` between them: the code of a part or the name of its report, and after `.` its nodes.
+/// - `warnings=on` is the option. With `words=SEED`, each text of the daemon consists of random words.
 struct Seen<'a> {
     world: &'a World,
     node: &'a str,
@@ -80,15 +82,57 @@ impl Seen<'_> {
         }
         for (name, severity) in [("finding", "problem"), ("warning", "warning")] {
             for finding in self.state(name).split('+').filter(|finding| !["", "none"].contains(finding)) {
-                let (code, what) = finding.split_once(':').unwrap_or((finding, ""));
-                let finding =
-                    json!({ "code": code, "severity": severity, "what": what.replace('_', " "), "remedy": "" });
-                snapshot.findings.push(serde_json::from_value(finding).unwrap());
+                snapshot.findings.push(serde_json::from_value(self.finding(finding, severity)).unwrap());
             }
         }
         snapshot.stored_services.push("shop".to_owned());
         snapshot.services = serde_json::from_value(self.services()).unwrap();
         snapshot
+    }
+
+    /// A text of the daemon. The words are those that a search in the text would take for a node, a cause or a separator.
+    fn words(&self, salt: &str) -> String {
+        const WORDS: [&str; 10] = [
+            "a",
+            "b",
+            "c",
+            "d",
+            "shop",
+            "this node",
+            "no suitable node",
+            ";",
+            "the command of 'gossipctl notify ops' fails",
+            "x",
+        ];
+        if self.state("words").is_empty() {
+            return String::new();
+        }
+        let pick = |n: u64| {
+            let hash =
+                BuildHasherDefault::<DefaultHasher>::default().hash_one((self.state("words"), self.second, salt, n));
+            WORDS[usize::try_from(hash % 10).unwrap()]
+        };
+        Vec::from_iter((0..8).map(pick)).join(" ")
+    }
+
+    fn finding(&self, text: &str, severity: &str) -> Value {
+        let ids = |letters: &str| Vec::from_iter(letters.split_inclusive(|_| true).map(id));
+        let (code, rest) = text.split_once(':').unwrap_or((text, ""));
+        let mut finding =
+            json!({ "code": code, "severity": severity, "what": self.words(code), "remedy": self.words("remedy") });
+        if !rest.contains('/') {
+            finding["nodes"] = json!(ids(rest));
+            return finding;
+        }
+
+        let parts = rest.split_terminator('/').map(|part| part.split_once('.').unwrap_or((part, "")));
+        finding["nodes"] = parts.clone().flat_map(|(_, nodes)| ids(nodes)).map(|node| json!(node)).collect();
+        let part = |(name, nodes): (&str, &str)| {
+            let own_code = if FindingCode::ALL.iter().any(|known| known.word() == name) { name } else { code };
+            json!({ "code": own_code, "report": name, "what": self.words(name), "remedy": "", "nodes": ids(nodes), "services": [] })
+        };
+        finding["parts"] = parts.map(part).collect();
+        finding
     }
 
     fn member(&self, name: &str) -> Member {
@@ -134,12 +178,12 @@ impl Seen<'_> {
             "failing" | "looping" => ("short", 1, false),
             other => (other, 0, false),
         };
-        let about =
-            json!({ "nodes": [id("d")], "is_outage": true, "for_s": self.age("shop"), "what": "", "remedy": "" });
+        let about = json!({ "nodes": [id("d")], "is_outage": true, "for_s": self.age("shop"), "what": self.words("about"), "remedy": "" });
         Some(json!({
             "name": "shop", "state": state, "serving": serving, "wanted": 2, "is_stable": is_stable,
             "crash_loop": (word == "looping").then_some(&about), "waiting": word.starts_with("wait").then_some(&about),
-            "for_s": self.age("shop"), "what": if word == "crowded" { "no suitable node" } else { "" }, "remedy": "",
+            "for_s": self.age("shop"), "what": self.words("shop"), "remedy": "",
+            "cause": if word == "crowded" { "no-suitable-node" } else { "task-failed" },
         }))
     }
 
@@ -151,7 +195,7 @@ impl Seen<'_> {
         let about = |name: &str, subject: &str| {
             json!({
                 "name": name, "state": self.state(subject), "node": id("d"), "failed": [id("d")], "drained": [], "failing": 0,
-                "serving": 0, "wanted": 1, "for_s": self.age(subject), "what": "", "remedy": "",
+                "serving": 0, "wanted": 1, "for_s": self.age(subject), "what": self.words(name), "remedy": "",
             })
         };
         let with = |is_meant: fn(&str) -> bool| {
@@ -508,7 +552,7 @@ const OUTAGES: &[Row] = &[
     ("the managers have had no agent from the start", "0 shop=unknown", 1_000, &[]),
     (
         "the manager is locked",
-        "100 shop=unknown finding=manager-locked:this_node",
+        "100 shop=unknown finding=manager-locked:abc",
         400,
         &["110 a: problem manager-locked is found on a"],
     ),
@@ -545,7 +589,7 @@ const OUTAGES: &[Row] = &[
     ),
     (
         "a dead node stays suspect, and goes down later",
-        "100 d=suspect, 110 warning@a=members-suspect:silent:_d;, 200 d=down warning@a=none, 300 d=ready",
+        "100 d=suspect, 110 warning@a=members-suspect:d, 200 d=down warning@a=none, 300 d=ready",
         400,
         &["120 a: node d is down", "310 a: node d is back"],
     ),
@@ -713,7 +757,7 @@ const WARNINGS: &[Row] = &[
     ),
     (
         "a node that is down has no warnings beside its alert",
-        "1 warnings=on, 100 d=down shop=crowded s1=degraded warning=members-down+volume-trouble:ledger.1_waits_for_d",
+        "1 warnings=on, 100 d=down shop=crowded s1=degraded warning=members-down:d+volume-trouble:volumes-1.d/",
         2_000,
         &["110 a: node d is down"],
     ),
@@ -726,17 +770,32 @@ const WARNINGS: &[Row] = &[
     ),
     (
         "a drain explains a task that waits, but not a manager that lacks data",
-        "1 warnings=on d=resting, 100 warning=volume-trouble:ledger.1_waits_for_d+data-at-risk:others_lack_it:_d",
+        "1 warnings=on d=resting, 100 warning=volume-trouble:volumes-1.d/+data-at-risk:others.d/",
         2_000,
         &["1000 a: warning: finding data-at-risk is reported on a"],
     ),
     (
         "a report of the agent is not sent twice, and a report of another program is sent",
-        "1 warnings=on, 100 warning@a=tasks-failing:no_room+program-report:no_room, 1100 warning@a=tasks-failing:no_room+program-report:no_room;_render_fails",
+        "1 warnings=on, 100 warning@a=tasks-failing+program-report:tasks-failing/notify-ops/, 1100 warning@a=tasks-failing+program-report:tasks-failing/render/",
         2_100,
         &[
             "1000 a: warning: finding tasks-failing is reported on a",
             "2000 a: warning: finding program-report is reported on a",
+        ],
+    ),
+    (
+        "a drain does not explain a second task that waits for another node",
+        "1 warnings=on d=resting, 100 warning=volume-trouble:volumes-1.d/volumes-2.c/",
+        1_100,
+        &["1000 a: warning: finding volume-trouble is reported on a"],
+    ),
+    (
+        "a drained node hides no warning that does not concern it, whatever its name is",
+        "1 warnings=on d=resting, 200 shop=short warning=service-trouble:conflicts-1/",
+        1_200,
+        &[
+            "500 a: warning: service shop is short of replicas",
+            "1100 a: warning: finding service-trouble is reported on a",
         ],
     ),
     (
@@ -770,11 +829,26 @@ fn duration_is_that_of_the_outage_and_not_of_the_notifier() {
 
 #[test]
 fn each_story_gives_its_messages() {
+    assert_stories("");
+}
+
+#[test]
+fn each_story_gives_the_same_messages_with_random_words_in_all_texts() {
+    for seed in ["1", "2"] {
+        assert_stories(seed);
+    }
+}
+
+fn assert_stories(words: &str) {
     let mut faults = Vec::new();
     for (shows, story, seconds, expected) in
         [ONE_INCIDENT, ONE_SENDER, UNKNOWN, RESTARTS, OUTAGES, REBOOTS, WARNINGS].concat()
     {
-        let sent = play(story, seconds);
+        let story = match story.strip_prefix("0 ") {
+            Some(rest) => format!("0 words={words} {rest}"),
+            None => format!("0 words={words}, {story}"),
+        };
+        let sent = play(&story, seconds);
         if sent != expected {
             faults.push(format!("{shows}: {sent:#?}"));
         }
