@@ -46,4 +46,7 @@ pub(crate) struct StoredAwaited {
     pub end: StoredGone,
     /// When its node returned, in milliseconds since the Unix epoch.
     pub returned_ms: Option<u64>,
+    /// When its node shut down again, if it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub again_ms: Option<u64>,
 }

@@ -18,11 +18,10 @@ pub(super) mod services;
 use std::sync::{Arc, Mutex};
 
 use gossipd_core::node::{Instant, Node};
-use gossipd_core::reserved::REBOOT_TIME;
+use gossipd_core::reserved::RebootTimes;
 
 use self::flapping::{CALM, Flapping};
-use self::reboots::Delays;
-use self::services::{START, Services};
+use self::services::Services;
 use super::storage::outages::Outages;
 use super::time::shortened;
 
@@ -39,8 +38,9 @@ pub(super) struct Symptoms {
 impl Symptoms {
     /// Begins with the endpoints that a node has at its start, and with what its last process has stored.
     pub(super) fn of(node: &Node, now: Instant, stored: Outages) -> Self {
-        let delays = Delays { start: shortened(START), reboot: shortened(REBOOT_TIME) };
-        let mut services = Services::new(delays, stored.clone());
+        let RebootTimes { reboot, start } = RebootTimes::DEFAULT;
+        let times = RebootTimes { reboot: shortened(reboot), start: shortened(start) };
+        let mut services = Services::new(times, stored.clone());
         let tables = node.endpoints();
         for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {
             services.endpoint_changed(now, name, None, body.endpoint().ok().as_ref(), false);

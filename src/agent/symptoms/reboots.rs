@@ -6,28 +6,20 @@
 //! | from | the service is |
 //! |---|---|
 //! | the shutdown | not listed: a reboot is planned work |
-//! | [`Delays::start`] after its node has returned | listed as *not back*, for `status` only |
-//! | then, and [`Delays::reboot`] after the shutdown | gone, which triggers alerts |
+//! | [`RebootTimes::start`] after its node has returned | listed as *not back*, for `status` only |
+//! | the end of the [`Grace`] period | gone, which triggers alerts |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::EndpointName;
+use gossipd_core::reserved::{Grace, RebootTimes};
 
 use crate::agent::storage::outages::{StoredAwaited, StoredGone};
 
 /// Services that are awaited, at most.
 const AWAITED_MAX: usize = 1_000;
-
-/// How long a service may be missing.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Delays {
-    /// After its endpoint was created, or its node has returned.
-    pub start: Duration,
-    /// After the shutdown of its node.
-    pub reboot: Duration,
-}
 
 /// Where the node of an awaited service is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,17 +37,22 @@ pub(super) struct Reboots {
     stopping: BTreeMap<EndpointName, u64>,
     /// By service.
     awaited: BTreeMap<String, StoredAwaited>,
-    delays: Delays,
+    times: RebootTimes,
 }
 
-fn has_passed(delay: Duration, since_ms: u64, now_ms: u64) -> bool {
-    Duration::from_millis(now_ms.saturating_sub(since_ms)) >= delay
+fn grace_of(awaited: &StoredAwaited, times: RebootTimes) -> Grace {
+    let begun = Duration::from_millis(awaited.again_ms.unwrap_or(awaited.end.at_ms));
+    Grace { returned: awaited.returned_ms.map(Duration::from_millis), ..Grace::begin(begun, times) }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Reboots {
-    pub(super) fn new(delays: Delays, stored: Vec<StoredAwaited>) -> Self {
+    pub(super) fn new(times: RebootTimes, stored: Vec<StoredAwaited>) -> Self {
         let awaited = stored.into_iter().take(AWAITED_MAX).map(|awaited| (awaited.end.service.clone(), awaited));
-        Self { stopping: BTreeMap::new(), awaited: awaited.collect(), delays }
+        Self { stopping: BTreeMap::new(), awaited: awaited.collect(), times }
     }
 
     /// An endpoint has been disabled during the shutdown of its node.
@@ -71,7 +68,7 @@ impl Reboots {
     /// The last endpoint of a service has ended with the shutdown of its node.
     pub(super) fn insert(&mut self, end: StoredGone) {
         if self.awaited.len() < AWAITED_MAX {
-            self.awaited.insert(end.service.clone(), StoredAwaited { end, returned_ms: None });
+            self.awaited.insert(end.service.clone(), StoredAwaited { end, returned_ms: None, again_ms: None });
         }
     }
 
@@ -94,24 +91,30 @@ impl Reboots {
         is_in_use: impl Fn(&str) -> bool,
         mut whereabouts: impl FnMut(NodeId) -> Whereabouts,
     ) -> Vec<StoredGone> {
-        let Delays { start, reboot } = self.delays;
+        let now = Duration::from_millis(now_ms);
+        let times = self.times;
         let mut gone = Vec::new();
-        self.awaited.retain(|service, StoredAwaited { end, returned_ms }| {
-            if is_in_use(service) {
+        self.awaited.retain(|service, awaited| {
+            let place = whereabouts(awaited.end.node);
+            if is_in_use(service) || place == Whereabouts::GivenUp {
                 return false;
             }
-            let is_listed = returned_ms.is_some_and(|returned_ms| has_passed(start, returned_ms, now_ms));
-            match whereabouts(end.node) {
-                Whereabouts::GivenUp => return false,
-                Whereabouts::Back => _ = returned_ms.get_or_insert(now_ms),
-                // A machine may reboot twice in a row, for example to finish an upgrade.
-                Whereabouts::Away if !is_listed => *returned_ms = None,
-                Whereabouts::Away => {}
+
+            // A service that has had its time to start was not stopped by a further shutdown.
+            let mut grace = grace_of(awaited, times);
+            if !grace.has_started(now, times) {
+                let until = grace.until;
+                grace.follow(now, place == Whereabouts::Away, times);
+                awaited.returned_ms = grace.returned.map(millis);
+                if grace.until != until {
+                    awaited.again_ms = Some(now_ms);
+                }
             }
 
-            let is_gone = is_listed && has_passed(reboot, end.at_ms, now_ms);
+            // While its node is away, the node is the outage.
+            let is_gone = grace.returned.is_some() && grace.is_over(now, times);
             if is_gone {
-                gone.push(StoredGone { rebooted_ms: *returned_ms, ..end.clone() });
+                gone.push(StoredGone { rebooted_ms: awaited.returned_ms, ..awaited.end.clone() });
             }
             !is_gone
         });
@@ -120,8 +123,9 @@ impl Reboots {
 
     /// The services that have had their time to start, by name.
     pub(super) fn not_back(&self, now_ms: u64) -> impl Iterator<Item = &StoredGone> {
-        let is_late = move |returned_ms| has_passed(self.delays.start, returned_ms, now_ms);
-        self.awaited().filter(move |awaited| awaited.returned_ms.is_some_and(is_late)).map(|awaited| &awaited.end)
+        let now = Duration::from_millis(now_ms);
+        let is_late = move |awaited: &&StoredAwaited| grace_of(awaited, self.times).has_started(now, self.times);
+        self.awaited().filter(is_late).map(|awaited| &awaited.end)
     }
 }
 
@@ -131,8 +135,8 @@ mod tests {
 
     /// A shutdown stops `web` at second 0. Each event is `SECOND WORD`. Returns the seconds from which it is not back, and gone.
     fn listed(events: &str) -> (Option<u64>, Option<u64>) {
-        let delays = Delays { start: Duration::from_secs(60), reboot: Duration::from_secs(300) };
-        let mut reboots = Reboots::new(delays, Vec::new());
+        let times = RebootTimes::DEFAULT;
+        let mut reboots = Reboots::new(times, Vec::new());
         let node = NodeId::from_bytes([1; 16]);
         reboots.insert(StoredGone { service: "web".into(), node, host: "a".into(), at_ms: 0, rebooted_ms: None });
 
@@ -153,7 +157,7 @@ mod tests {
                 not_back.get_or_insert(second);
             }
             // The daemon restarts all the time.
-            reboots = Reboots::new(delays, reboots.awaited().cloned().collect());
+            reboots = Reboots::new(times, reboots.awaited().cloned().collect());
         }
         (not_back, None)
     }
@@ -165,7 +169,7 @@ mod tests {
             ("20 back, 79 serves", (None, None)),
             ("20 back, 299 serves", (Some(80), None)),
             ("280 back", (None, Some(340))),
-            ("20 back, 50 away, 100 back", (Some(160), Some(300))),
+            ("20 back, 50 away, 100 back", (Some(160), Some(350))),
             ("20 back, 100 away", (Some(80), Some(300))),
             ("20 away", (None, None)),
             ("20 removed, 30 back", (None, None)),

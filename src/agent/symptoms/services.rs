@@ -2,7 +2,7 @@
 //! Endpoints with one service name count together, as in DNS.
 //!
 //! An endpoint is unhealthy before its first check has passed, too. So an endpoint *fails* only if it was enabled until its check
-//! failed, or if it has been unhealthy for [`START`]. Tasks of the services agent, and endpoints with `gossipd.monitor=false`, count
+//! failed, or if it has been unhealthy for [`RebootTimes::start`]. Tasks of the services agent, and endpoints with `gossipd.monitor=false`, count
 //! while they are usable, and never fail.
 //!
 //! Three things are remembered, as no table has them:
@@ -18,17 +18,15 @@ use gossipd_client::api::RegisteredState;
 use gossipd_core::node::{Instant, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
 use gossipd_core::record::{NodeId, Status};
-use gossipd_core::reserved::{MONITOR_LABEL, TASK_LABEL};
+use gossipd_core::reserved::{MONITOR_LABEL, RebootTimes, TASK_LABEL};
 use gossipd_core::traffic::is_start_failure;
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::gone::Gone;
 use super::owners::{Absence, Absent, host, is_drained, is_shutting_down};
-use super::reboots::{Delays, Reboots, Whereabouts};
+use super::reboots::{Reboots, Whereabouts};
 use crate::agent::storage::outages::{Outages, StoredDown, StoredGone};
 
-/// The time for the first pass of a check. The services agent waits as long for a task.
-pub(super) const START: Duration = Duration::from_secs(60);
 /// The tables of a node have arrived so long after its return, or `tables-behind` says why not.
 const TABLES_MS: u64 = 10_000;
 /// Pairs of a service and a node that is down on the disk, at most.
@@ -166,6 +164,7 @@ pub(in crate::agent) struct Services {
     down_since_ms: BTreeMap<NodeId, u64>,
     gone: Gone,
     reboots: Reboots,
+    /// The time for the first pass of a check. The services agent waits as long for a task.
     start: Duration,
 }
 
@@ -191,14 +190,14 @@ fn state_with_address(endpoint: &Endpoint) -> Option<EndpointState> {
 }
 
 impl Services {
-    pub(super) fn new(delays: Delays, stored: Outages) -> Self {
+    pub(super) fn new(times: RebootTimes, stored: Outages) -> Self {
         let mut services = Self {
             by_name: BTreeMap::new(),
             recalled: BTreeMap::new(),
             down_since_ms: BTreeMap::new(),
             gone: Gone::default(),
-            reboots: Reboots::new(delays, stored.awaited),
-            start: delays.start,
+            reboots: Reboots::new(times, stored.awaited),
+            start: times.start,
         };
         for stored in stored.down.into_iter().take(DOWN_MAX) {
             services.down_since_ms.insert(stored.node, stored.since_ms);
@@ -528,8 +527,7 @@ mod tests {
     fn counted(changes: &str, absence: Option<Absence>, asked: u64) -> &'static str {
         let at = |second: u64| Instant::ZERO + Duration::from_secs(second);
         let name = EndpointName { network: NetworkId::HOST, owner: OWNER, id: EndpointId::from_bytes([2; 16]) };
-        let mut services =
-            Services::new(Delays { start: START, reboot: gossipd_core::reserved::REBOOT_TIME }, Outages::default());
+        let mut services = Services::new(RebootTimes::DEFAULT, Outages::default());
         let mut old = None;
         for change in changes.split(", ") {
             let (second, word) = change.split_once(' ').unwrap();

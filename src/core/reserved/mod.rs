@@ -11,7 +11,7 @@
 //! | `reports` | the kinds of problems that the services agent reports |
 //! | `links` | the network devices of the services agent |
 //! | `maintenance` | how an endpoint was registered; the notes and marks of endpoints that are out for maintenance |
-//! | `times` | the time for a reboot |
+//! | `times` | the grace period of a reboot |
 //! | `features` | which members know a feature |
 
 mod calls;
@@ -31,5 +31,5 @@ pub use self::maintenance::{
 };
 pub use self::names::*;
 pub use self::reports::ReportKind;
-pub use self::times::REBOOT_TIME;
+pub use self::times::{Grace, RebootTimes};
 pub use self::values::{Autolock, CertExpiry, LostManager, LostManagers, Register, WrappedKey, prints_what_it_parses};

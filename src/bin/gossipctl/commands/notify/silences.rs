@@ -1,11 +1,13 @@
-//! Which alerts an announced shutdown excuses. Pure.
+//! Which alerts an announced shutdown silences during its [`Grace`] period. Pure.
 //!
-//! It excuses its node while that is away, the registered services of that node, and the services of containers on any node that were
-//! up before it and failed while the node was away. The excuse of a service ends when the service has been up again. For a crash loop that
-//! takes a minute, as its tasks serve for a moment after each start. All excuses end after `REBOOT_TIME`.
+//! It silences its node while that is away, the registered services of that node, and the services of containers on any node that were
+//! up before it and failed while the node was away. The silence of a service ends when the service has been up again. For a crash loop that
+//! takes a minute, as its tasks serve for a moment after each start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use gossipd_core::reserved::{Grace, RebootTimes};
 
 use super::alerts::{Alert, Key, Tasks};
 use super::classes::Kind;
@@ -15,8 +17,6 @@ use crate::record::{NodeId, Status};
 
 /// A manager sees a failed task so much later than the return of a node.
 const LAG: Duration = Duration::from_secs(5);
-/// The time for the network and for Docker, after the daemon has started.
-const BOOT: Duration = Duration::from_secs(60);
 /// A registered service is up again after this time. A node returns with its stored endpoints, until their checks fail or their leases end.
 const PROVEN: Duration = Duration::from_secs(10);
 /// Shutdowns in a post, at most.
@@ -35,10 +35,8 @@ enum Effect {
 
 #[derive(Debug)]
 struct Shutdown {
-    /// The end of its time.
-    until: Duration,
-    returned: Option<Duration>,
-    /// The services of containers that it excuses. `None`: all, as this notifier has not seen which were up.
+    grace: Grace,
+    /// The services of containers that it silences. `None`: all, as this notifier has not seen which were up.
     containers: Option<BTreeMap<String, Effect>>,
 }
 
@@ -65,12 +63,8 @@ fn is_well(service: &ContainerService) -> bool {
 }
 
 impl Shutdown {
-    fn is_away(&self, now: Duration, margin: Duration) -> bool {
-        self.returned.is_none_or(|returned| now < returned + margin)
-    }
-
     fn follow_containers(&mut self, now: Duration, snapshot: &Snapshot) {
-        let is_away = self.is_away(now, LAG);
+        let is_away = self.grace.was_away(now, LAG);
         let Some(services) = &snapshot.services.containers else {
             if is_away {
                 for effect in self.containers.iter_mut().flat_map(BTreeMap::values_mut) {
@@ -99,27 +93,27 @@ impl Shutdown {
 impl Silences {
     /// The shutdowns whose time is not over, each with its end as a Unix time. The notifier of a rebooted node learns them from posts.
     pub(super) fn to_share(&self, now: Duration) -> Vec<(NodeId, u64)> {
-        let current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.until);
-        current.take(SHARED_MAX).map(|(id, shutdown)| (*id, shutdown.until.as_secs())).collect()
+        let current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.grace.until);
+        current.take(SHARED_MAX).map(|(id, shutdown)| (*id, shutdown.grace.until.as_secs())).collect()
     }
 
     /// Takes shutdowns that were announced before this process started. None ends later than `latest`, whatever the clocks say.
     pub(super) fn learn(&mut self, shared: &[(NodeId, u64)], latest: Duration) {
         for (id, until) in shared.iter().take(SHARED_MAX) {
             let until = Duration::from_secs(*until).min(latest);
-            self.shutdowns.entry(*id).or_insert(Shutdown { until, returned: None, containers: None });
+            self.shutdowns.entry(*id).or_insert(Shutdown { grace: Grace { until, returned: None }, containers: None });
         }
     }
 
-    /// Takes a snapshot. `time` is `REBOOT_TIME`.
-    pub(super) fn follow(&mut self, now: Duration, snapshot: &Snapshot, time: Duration) {
+    /// Takes a snapshot.
+    pub(super) fn follow(&mut self, now: Duration, snapshot: &Snapshot, times: RebootTimes) {
         for (id, member) in &snapshot.members {
             match (self.shutdowns.get_mut(id), member.is_shutting_down()) {
-                (Some(Shutdown { returned: None, .. }), true) | (None, false) => {}
+                (Some(Shutdown { grace: Grace { returned: None, .. }, .. }), true) | (None, false) => {}
                 (_, true) => {
                     let containers =
                         self.up.as_ref().map(|up| up.iter().map(|name| (name.clone(), Effect::NoneYet)).collect());
-                    self.shutdowns.insert(*id, Shutdown { until: now + time, returned: None, containers });
+                    self.shutdowns.insert(*id, Shutdown { grace: Grace::begin(now, times), containers });
                 }
                 // It has returned, and has failed since. A node that has not synced lists all others as down.
                 (Some(_), false) if member.status == Status::Down => {
@@ -127,27 +121,28 @@ impl Silences {
                         self.shutdowns.remove(id);
                     }
                 }
-                (Some(shutdown), false) => _ = shutdown.returned.get_or_insert(now),
+                (Some(shutdown), false) => shutdown.grace.follow(now, false, times),
             }
         }
         // A node that stays away must not get its time again.
         let may_be_listed = |id: &NodeId| !snapshot.is_settled() || snapshot.members.contains_key(id);
-        self.shutdowns
-            .retain(|id, shutdown| now < shutdown.until || (shutdown.returned.is_none() && may_be_listed(id)));
+        self.shutdowns.retain(|id, Shutdown { grace, .. }| {
+            !grace.is_over(now, times) || (grace.returned.is_none() && may_be_listed(id))
+        });
 
-        for shutdown in self.shutdowns.values_mut().filter(|shutdown| now < shutdown.until) {
+        for shutdown in self.shutdowns.values_mut().filter(|shutdown| !shutdown.grace.is_over(now, times)) {
             shutdown.follow_containers(now, snapshot);
         }
         if let Some(services) = &snapshot.services.containers {
             self.up =
                 Some(services.iter().filter(|service| is_well(service)).map(|service| service.name.clone()).collect());
         }
-        self.follow_registered(now, snapshot);
+        self.follow_registered(now, snapshot, times);
     }
 
-    fn follow_registered(&mut self, now: Duration, snapshot: &Snapshot) {
+    fn follow_registered(&mut self, now: Duration, snapshot: &Snapshot, times: RebootTimes) {
         let earlier = std::mem::take(&mut self.usable_since);
-        if self.shutdowns.values().all(|shutdown| shutdown.until <= now) {
+        if self.shutdowns.values().all(|shutdown| shutdown.grace.is_over(now, times)) {
             self.proven.clear();
             return;
         }
@@ -164,25 +159,28 @@ impl Silences {
         }
     }
 
-    pub(super) fn covers(&self, now: Duration, key: &Key, alert: &Alert) -> bool {
-        let mut current = self.shutdowns.iter().filter(|(_, shutdown)| now < shutdown.until);
+    pub(super) fn covers(&self, now: Duration, key: &Key, alert: &Alert, times: RebootTimes) -> bool {
+        let mut current = self.shutdowns.iter().filter(|(_, shutdown)| !shutdown.grace.is_over(now, times));
         current.any(|(id, shutdown)| {
             let is_its_node = alert.nodes.contains(id);
             match key.kind {
                 Kind::ServiceDown if alert.tasks.is_some() => {
-                    let has_failed = |excused: &BTreeMap<String, Effect>| match excused.get(&key.id) {
+                    let has_failed = |silenced: &BTreeMap<String, Effect>| match silenced.get(&key.id) {
                         Some(Effect::Failed) => true,
                         Some(Effect::Recovering) => alert.tasks == Some(Tasks::StayUp),
                         Some(Effect::NoneYet | Effect::Unseen) | None => false,
                     };
-                    (is_its_node && shutdown.returned.is_none()) || shutdown.containers.as_ref().is_none_or(has_failed)
+                    (is_its_node && shutdown.grace.returned.is_none())
+                        || shutdown.containers.as_ref().is_none_or(has_failed)
                 }
                 Kind::ServiceDown | Kind::ServiceGone => {
                     let proven = self.proven.get(&key.id).copied().unwrap_or_default();
-                    is_its_node && shutdown.is_away(proven, PROVEN)
+                    is_its_node && shutdown.grace.was_away(proven, PROVEN)
                 }
-                Kind::Daemon | Kind::ServicesUnwatched => is_its_node && shutdown.is_away(now, BOOT),
-                _ => is_its_node && shutdown.returned.is_none(),
+                Kind::Daemon | Kind::ServicesUnwatched => {
+                    is_its_node && !shutdown.grace.has_started(now, RebootTimes::DEFAULT)
+                }
+                _ => is_its_node && shutdown.grace.returned.is_none(),
             }
         })
     }

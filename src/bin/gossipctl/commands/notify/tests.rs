@@ -638,6 +638,12 @@ const REBOOTS: &[Row] = &[
         600,
         &[],
     ),
+    (
+        "its node returns late, and it still gets a minute",
+        "100 d=shutdown s1=down, 390 d=ready, 445 s1=ready",
+        600,
+        &[],
+    ),
     ("it does not return", "100 d=shutdown s1=down, 130 d=ready", 600, &["410 a: service s1 is down"]),
     (
         "a service of containers fails after the node is back",

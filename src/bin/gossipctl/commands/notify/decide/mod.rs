@@ -18,7 +18,7 @@ mod schedule;
 
 use std::time::Duration;
 
-use gossipd_core::reserved::REBOOT_TIME;
+use gossipd_core::reserved::RebootTimes;
 
 use self::dedup::Dedup;
 use self::flapping::Flapping;
@@ -46,6 +46,11 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    fn reboot_times(self) -> RebootTimes {
+        let RebootTimes { reboot, start } = RebootTimes::DEFAULT;
+        RebootTimes { reboot: reboot / self.speedup, start: start / self.speedup }
+    }
+
     /// How long an alert has to last.
     fn delay(self, kind: Kind) -> Duration {
         let speedup = if kind == Kind::Daemon { 1 } else { self.speedup };
@@ -198,15 +203,15 @@ impl Memory {
     }
 
     fn follow_reboots(&mut self, settings: Settings, now: Duration, snapshot: &Snapshot, peers: &[Peer]) {
-        let time = REBOOT_TIME / settings.speedup;
+        let times = settings.reboot_times();
         // This process may have started with its machine.
-        self.silences.learn(&std::mem::take(&mut self.inherited.shutdowns), now + time);
+        self.silences.learn(&std::mem::take(&mut self.inherited.shutdowns), now + times.reboot);
         if now < self.started + YOUTH {
             for peer in peers.iter().filter(|peer| peer.is_live) {
-                self.silences.learn(&peer.post.shutdowns, now + time);
+                self.silences.learn(&peer.post.shutdowns, now + times.reboot);
             }
         }
-        self.silences.follow(now, snapshot, time);
+        self.silences.follow(now, snapshot, times);
     }
 
     fn observe(&mut self, settings: Settings, now: Duration, view: &View<'_>) {
@@ -240,7 +245,8 @@ impl Memory {
         }
 
         for (key, record) in &mut self.records {
-            record.is_silenced = record.alert.is_consequence || self.silences.covers(now, key, &record.alert);
+            record.is_silenced =
+                record.alert.is_consequence || self.silences.covers(now, key, &record.alert, settings.reboot_times());
         }
     }
 
