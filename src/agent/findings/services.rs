@@ -64,6 +64,7 @@ pub(in crate::agent) async fn report(
 
 fn add_registered(report: &mut ServicesStatus, services: &mut Services, node: &Node, now: Now) {
     services.review(node, now);
+    report.serving_nodes = Some(Vec::from_iter(services.serving_nodes()));
     let registered = report.registered.insert(Vec::new());
     if services.is_empty() {
         return;

@@ -429,6 +429,11 @@ impl Services {
         self.by_name.is_empty() && self.recalled.is_empty() && self.gone.is_empty() && self.reboots.is_empty()
     }
 
+    /// The nodes of all endpoints that are not disabled.
+    pub(in crate::agent) fn serving_nodes(&self) -> BTreeSet<NodeId> {
+        self.by_name.values().flat_map(Service::owners).collect()
+    }
+
     /// Whether a service can be down or gone.
     pub(in crate::agent) fn has_monitored(&self) -> bool {
         let has_some = |service: &Service| service.monitored_owners().next().is_some();

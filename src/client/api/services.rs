@@ -34,6 +34,9 @@ pub struct ServicesStatus {
     /// All services of containers, by name. `null`: this node cannot judge them.
     #[serde(default)]
     pub containers: Option<Vec<ContainerService>>,
+    /// The nodes that have a task or an endpoint of a service that is not disabled. `null`: this node cannot judge.
+    #[serde(default)]
+    pub serving_nodes: Option<Vec<NodeId>>,
 }
 
 /// A registered service whose last endpoint has ended unexpectedly, or has not come back after a reboot.

@@ -1,8 +1,11 @@
 //! Which alerts an announced shutdown silences during its [`Grace`] period. Pure.
 //!
-//! It silences its node while that is away, the registered services of that node, and the services of containers on any node that were
-//! up before it and failed while the node was away. The silence of a service ends when the service has been up again. For a crash loop that
-//! takes a minute, as its tasks serve for a moment after each start.
+//! It silences its node while that is away, and the registered services of that node. If the node ran a service, it also silences the
+//! services of containers on any node that were up before it, and failed while the node was away or while a service that it has stopped
+//! was still down: a web server fails its health check some time after its database has gone.
+//!
+//! The silence of a service ends when the service has been up again. For a crash loop that takes a minute, as its tasks serve for a moment
+//! after each start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +22,8 @@ use crate::record::{NodeId, Status};
 const LAG: Duration = Duration::from_secs(5);
 /// A registered service is up again after this time. A node returns with its stored endpoints, until their checks fail or their leases end.
 const PROVEN: Duration = Duration::from_secs(10);
+/// A shutdown may stop the services of a node so long before it is announced.
+const STOPPING: Duration = Duration::from_secs(30);
 /// Shutdowns in a post, at most.
 const SHARED_MAX: usize = 32;
 
@@ -38,6 +43,12 @@ struct Shutdown {
     grace: Grace,
     /// The services of containers that it silences. `None`: all, as this notifier has not seen which were up.
     containers: Option<BTreeMap<String, Effect>>,
+    /// The registered services that were usable before it.
+    registered: BTreeSet<String>,
+    /// The services that have failed while the node was away, and are still down.
+    stopped: BTreeSet<String>,
+    /// When there was last such a service.
+    disturbed: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +56,12 @@ pub(super) struct Silences {
     shutdowns: BTreeMap<NodeId, Shutdown>,
     /// The services of containers that were up when the agent last answered.
     up: Option<BTreeSet<String>>,
+    /// The registered services that were usable in the last snapshot.
+    usable: BTreeSet<String>,
+    /// When nodes last ran a service, within [`STOPPING`].
+    served: BTreeMap<NodeId, Duration>,
+    /// The other nodes.
+    idle: BTreeSet<NodeId>,
     /// During shutdowns: since when each registered service has been usable.
     usable_since: BTreeMap<String, Duration>,
     /// During shutdowns: when each registered service had last been usable for [`PROVEN`].
@@ -63,8 +80,33 @@ fn is_well(service: &ContainerService) -> bool {
 }
 
 impl Shutdown {
+    const fn new(grace: Grace, containers: Option<BTreeMap<String, Effect>>, registered: BTreeSet<String>) -> Self {
+        Self { grace, containers, registered, stopped: BTreeSet::new(), disturbed: None }
+    }
+
+    /// `usable`: the registered services that are usable now. Follows [`Self::follow_containers`].
+    fn follow_stopped(&mut self, now: Duration, snapshot: &Snapshot, usable: &BTreeSet<String>) {
+        // A node returns with its stored endpoints, so a registered service may look usable for a moment.
+        if self.grace.was_away(now, PROVEN) {
+            self.stopped.extend(self.registered.difference(usable).cloned());
+        }
+        if self.grace.was_away(now, LAG) {
+            let failed = self.containers.iter().flatten().filter(|(_, effect)| **effect == Effect::Failed);
+            self.stopped.extend(failed.map(|(name, _)| name.clone()));
+        }
+        if snapshot.services.containers.is_some() {
+            self.stopped.retain(|name| match snapshot.container(name) {
+                Some(service) => !is_up(service),
+                None => self.registered.contains(name) && !usable.contains(name),
+            });
+        }
+        if !self.stopped.is_empty() {
+            self.disturbed = Some(now);
+        }
+    }
+
     fn follow_containers(&mut self, now: Duration, snapshot: &Snapshot) {
-        let is_away = self.grace.was_away(now, LAG);
+        let is_away = self.grace.was_away(now, LAG) || self.disturbed.is_some_and(|last| now < last + LAG);
         let Some(services) = &snapshot.services.containers else {
             if is_away {
                 for effect in self.containers.iter_mut().flat_map(BTreeMap::values_mut) {
@@ -101,7 +143,7 @@ impl Silences {
     pub(super) fn learn(&mut self, shared: &[(NodeId, u64)], latest: Duration) {
         for (id, until) in shared.iter().take(SHARED_MAX) {
             let until = Duration::from_secs(*until).min(latest);
-            self.shutdowns.entry(*id).or_insert(Shutdown { grace: Grace { until, returned: None }, containers: None });
+            self.shutdowns.entry(*id).or_insert(Shutdown::new(Grace { until, returned: None }, None, BTreeSet::new()));
         }
     }
 
@@ -113,7 +155,14 @@ impl Silences {
                 (_, true) => {
                     let containers =
                         self.up.as_ref().map(|up| up.iter().map(|name| (name.clone(), Effect::NoneYet)).collect());
-                    self.shutdowns.insert(*id, Shutdown { grace: Grace::begin(now, times), containers });
+                    let grace = Grace::begin(now, times);
+                    // A node that reboots twice has no task the second time, and its services are still down.
+                    let shutdown = match self.shutdowns.remove(id) {
+                        Some(first) if !first.stopped.is_empty() => Shutdown { grace, ..first },
+                        _ if self.idle.contains(id) => Shutdown::new(grace, Some(BTreeMap::new()), BTreeSet::new()),
+                        _ => Shutdown::new(grace, containers, self.usable.clone()),
+                    };
+                    self.shutdowns.insert(*id, shutdown);
                 }
                 // It has returned, and has failed since. A node that has not synced lists all others as down.
                 (Some(_), false) if member.status == Status::Down => {
@@ -130,31 +179,42 @@ impl Silences {
             !grace.is_over(now, times) || (grace.returned.is_none() && may_be_listed(id))
         });
 
+        self.note_usable(now, snapshot);
         for shutdown in self.shutdowns.values_mut().filter(|shutdown| !shutdown.grace.is_over(now, times)) {
             shutdown.follow_containers(now, snapshot);
+            shutdown.follow_stopped(now, snapshot, &self.usable);
         }
         if let Some(services) = &snapshot.services.containers {
             self.up =
                 Some(services.iter().filter(|service| is_well(service)).map(|service| service.name.clone()).collect());
         }
-        self.follow_registered(now, snapshot, times);
+        self.follow_registered(now, times);
     }
 
-    fn follow_registered(&mut self, now: Duration, snapshot: &Snapshot, times: RebootTimes) {
+    fn note_usable(&mut self, now: Duration, snapshot: &Snapshot) {
+        let registered = snapshot.services.registered.iter().flatten();
+        let usable =
+            registered.filter(|service| matches!(service.state, RegisteredState::Ready | RegisteredState::Degraded));
+        self.usable = usable.map(|service| service.name.clone()).collect();
+
+        let Some(serving) = &snapshot.services.serving_nodes else { return };
+        self.served.retain(|_, last| now < *last + STOPPING);
+        self.served.extend(serving.iter().map(|node| (*node, now)));
+        self.idle = snapshot.members.keys().filter(|node| !self.served.contains_key(node)).copied().collect();
+    }
+
+    fn follow_registered(&mut self, now: Duration, times: RebootTimes) {
         let earlier = std::mem::take(&mut self.usable_since);
         if self.shutdowns.values().all(|shutdown| shutdown.grace.is_over(now, times)) {
             self.proven.clear();
             return;
         }
 
-        let registered = snapshot.services.registered.iter().flatten();
-        for service in
-            registered.filter(|service| matches!(service.state, RegisteredState::Ready | RegisteredState::Degraded))
-        {
-            let since = earlier.get(&service.name).copied().unwrap_or(now);
-            self.usable_since.insert(service.name.clone(), since);
+        for name in &self.usable {
+            let since = earlier.get(name).copied().unwrap_or(now);
+            self.usable_since.insert(name.clone(), since);
             if since + PROVEN <= now {
-                self.proven.insert(service.name.clone(), now);
+                self.proven.insert(name.clone(), now);
             }
         }
     }

@@ -31,7 +31,8 @@ type World = BTreeMap<String, (String, u64)>;
 /// - `a` to `d` are nodes: `ready`, `suspect`, `down`, `resting` (drained and up), `drained` (and down), `shutdown` (and down),
 ///   `drained-shutdown`, `full` (its disk), `removed`. `managers` has the letters of the managers; by default all nodes.
 /// - Names that begin with `s` are registered services on `d`: a state of the API, `gone`, or `none`.
-/// - `shop` is a service of containers: see [`Seen::shop`]. `update` is the state of its update.
+/// - `shop` is a service of containers: see [`Seen::container`]. `update` is the state of its update. `web` is another one, if it is named.
+/// - `idle` has the letters of the nodes without services.
 /// - `daemon` is `well`, `isolated`, `unsynced`, `left` or `away`.
 /// - `finding` and `warning` are `none`, or codes with `+` between them. After `:` may follow the letters of its nodes, or
 ///   its parts with `/` between them: the code of a part or the name of its report, and after `.` its nodes.
@@ -164,8 +165,8 @@ impl Seen<'_> {
     /// `shop` is `well`, `young` (up for less than a minute), `starting`, `down`, `short`, `failing` (short, and not stable), `looping`,
     /// `waiting` (for `d`), `waited` (and down), `crowded` (short, without a suitable node), `exempt`, `none`, or `unknown` (no agent).
     /// After a run that exited with status 0, it is `resting`, or `overdue` (down).
-    fn shop(&self) -> Option<Value> {
-        let word = self.state("shop");
+    fn container(&self, name: &str) -> Option<Value> {
+        let word = self.state(name);
         let (state, serving, is_stable) = match word {
             "none" | "unknown" => return None,
             "" | "well" => ("as-wanted", 2, true),
@@ -178,11 +179,11 @@ impl Seen<'_> {
             "failing" | "looping" => ("short", 1, false),
             other => (other, 0, false),
         };
-        let about = json!({ "nodes": [id("d")], "is_outage": true, "for_s": self.age("shop"), "what": self.words("about"), "remedy": "" });
+        let about = json!({ "nodes": [id("d")], "is_outage": true, "for_s": self.age(name), "what": self.words("about"), "remedy": "" });
         Some(json!({
-            "name": "shop", "state": state, "serving": serving, "wanted": 2, "is_stable": is_stable,
+            "name": name, "state": state, "serving": serving, "wanted": 2, "is_stable": is_stable,
             "crash_loop": (word == "looping").then_some(&about), "waiting": word.starts_with("wait").then_some(&about),
-            "for_s": self.age("shop"), "what": self.words("shop"), "remedy": "",
+            "for_s": self.age(name), "what": self.words("shop"), "remedy": "",
             "cause": if word == "crowded" { "no-suitable-node" } else { "task-failed" },
         }))
     }
@@ -202,15 +203,17 @@ impl Seen<'_> {
             Vec::from_iter(names.iter().filter(|name| is_meant(self.state(name))).map(|name| about(name, name)))
         };
 
-        let shop = self.shop();
+        let shop = self.container("shop");
+        let web = self.container("web").filter(|_| !self.state("web").is_empty());
         let mut rows = with(|state| state == "down");
-        rows.extend(shop.clone().filter(|shop| shop["state"] == "down" || shop["state"] == "short"));
+        rows.extend(shop.iter().chain(&web).filter(|row| row["state"] == "down" || row["state"] == "short").cloned());
         rows.extend((shop.is_some() && !["", "none"].contains(&self.state("update"))).then(|| about("shop", "update")));
         let unknown = (self.state("shop") == "unknown").then_some("no agent");
         json!({
             "unknown": unknown, "as_wanted": 0, "exempt": 0, "not_judged": 0, "rows": rows, "gone": with(|state| state == "gone"),
             "registered": with(|state| !["", "none", "gone"].contains(&state)),
-            "containers": unknown.is_none().then(|| Vec::from_iter(shop)),
+            "containers": unknown.is_none().then(|| Vec::from_iter(shop.into_iter().chain(web))),
+            "serving_nodes": Vec::from_iter(NODES.into_iter().filter(|node| !self.state("idle").contains(node)).map(id)),
         })
     }
 }
@@ -650,6 +653,36 @@ const REBOOTS: &[Row] = &[
         "100 d=shutdown, 110 d=ready, 120 shop=starting, 180 shop=down",
         600,
         &["190 a: service shop is down"],
+    ),
+    (
+        "a web server fails its check after the node is back, while its database still starts",
+        "1 web=well, 100 d=shutdown, 102 shop=starting, 115 d=ready, 145 web=starting, 162 shop=down, 205 web=down, 220 shop=young, 240 web=well",
+        600,
+        &[],
+    ),
+    (
+        "the same with a registered database",
+        "1 s1=ready, 100 d=shutdown s1=down, 115 d=ready s1=starting, 145 shop=starting, 205 shop=down, 220 s1=ready, 240 shop=well",
+        600,
+        &[],
+    ),
+    (
+        "neither of them returns",
+        "1 web=well, 100 d=shutdown, 102 shop=starting, 115 d=ready, 145 web=starting, 162 shop=down, 205 web=down",
+        600,
+        &["410 a: services shop, web are down"],
+    ),
+    (
+        "the web server fails after the database is back",
+        "1 web=well, 100 d=shutdown, 102 shop=starting, 115 d=ready, 130 shop=young, 145 web=starting, 205 web=down",
+        600,
+        &["215 a: service web is down"],
+    ),
+    (
+        "a node without tasks silences no service",
+        "0 idle=d, 100 d=shutdown, 105 shop=starting, 130 d=ready, 165 shop=down",
+        600,
+        &["175 a: service shop is down"],
     ),
     (
         "it has failed before the shutdown",
