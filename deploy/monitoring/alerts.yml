@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "The last endpoint of service {{ $labels.service }} has ended"
           description: "'gossipctl status' names its node."
+      - alert: GossipdTagDown
+        # The service has usable endpoints, but a name such as primary.pg has lost its last one.
+        expr: max without (instance, node) (gossipd_tag_down) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.tag }}.{{ $labels.service }} has no usable endpoint"
+          description: "'gossipctl endpoint ls --service {{ $labels.service }}' gives the reason."
       - alert: GossipdFalseSuspicions
         expr: rate(gossipd_refutations_total[10m]) > 0.02
         for: 10m

@@ -64,6 +64,7 @@ const USABLE_ENDPOINTS: &str = "gossipd_usable_endpoints";
 const FAILED_ENDPOINTS: &str = "gossipd_failed_endpoints";
 const OMITTED_SERVICES: &str = "gossipd_omitted_services";
 const SERVICE_GONE: &str = "gossipd_service_gone";
+const TAG_DOWN: &str = "gossipd_tag_down";
 const DNS_QUERIES: &str = "gossipd_dns_queries_total";
 const PROBE_SECONDS: &str = "gossipd_probe_round_trip_seconds";
 const STEP_SECONDS: &str = "gossipd_protocol_step_seconds";
@@ -71,7 +72,8 @@ const SYNC_SECONDS: &str = "gossipd_disk_sync_seconds";
 const LOG_LINES_DROPPED: &str = "gossipd_log_lines_dropped_total";
 
 /// Their labels come and go, and a series stays as long as its recorder. So each scrape has a recorder for them.
-const OF_SCRAPE: [&str; 5] = [CLUSTER_INFO, USABLE_ENDPOINTS, FAILED_ENDPOINTS, OMITTED_SERVICES, SERVICE_GONE];
+const OF_SCRAPE: [&str; 6] =
+    [CLUSTER_INFO, USABLE_ENDPOINTS, FAILED_ENDPOINTS, OMITTED_SERVICES, SERVICE_GONE, TAG_DOWN];
 /// Services with series, at most. Each node exports them, so Prometheus stores them once for each node.
 pub(super) const SERVICES_MAX: usize = 1_000;
 
@@ -176,6 +178,7 @@ pub const ALL: &[Metric] = &[
     row(FAILED_ENDPOINTS, Kind::Gauge, &["service"], "endpoints whose check fails or whose node is down, if any"),
     row(OMITTED_SERVICES, Kind::Gauge, &[], "services beyond that limit; those with failed endpoints come first"),
     row(SERVICE_GONE, Kind::Gauge, &["service"], "1 while a registered service is listed as `gone`"),
+    row(TAG_DOWN, Kind::Gauge, &["service", "tag"], "1 while a tag is down, and its service is not"),
 ];
 
 /// The endpoints of a service.
@@ -194,6 +197,8 @@ pub(super) struct ServiceSeries {
     pub omitted: usize,
     /// The names of the services that are gone.
     pub gone: Vec<String>,
+    /// The service and the name of each tag that is down.
+    pub tags_down: Vec<(String, String)>,
 }
 
 /// All metrics in Prometheus' text format. `cluster` is that of this node, if it has one.
@@ -207,6 +212,9 @@ pub(super) fn render(recorder: &Recorder, cluster: Option<ClusterId>, series: Se
         gauge!(OMITTED_SERVICES).set(series.omitted as f64);
         for service in series.gone {
             gauge!(SERVICE_GONE, "service" => service).set(1.0);
+        }
+        for (service, tag) in series.tags_down {
+            gauge!(TAG_DOWN, "service" => service, "tag" => tag).set(1.0);
         }
         for ServiceEndpoints { service, usable, failed } in series.services {
             if failed > 0 {

@@ -94,6 +94,7 @@ tests:
       - { series: 'gossipd_usable_endpoints{job="ill",team="i",instance="m1",service="db"}', values: 0x20 }
       - { series: 'gossipd_failed_endpoints{job="ill",team="i",instance="m1",service="db"}', values: 1x20 }
       - { series: 'gossipd_service_gone{job="ill",team="i",instance="m1",service="queue"}', values: 1x20 }
+      - { series: 'gossipd_tag_down{job="ill",team="i",instance="m1",service="pg",tag="primary"}', values: 1x20 }
       - { series: 'gossipd_refutations_total{job="ill",team="i",instance="m1"}', values: 0+60x20 }
       - { series: 'gossipd_certificate_expiry_timestamp_seconds{job="ill",team="i",instance="m1"}', values: 86400x20 }
       - { series: 'gossipd_services_task_starts_total{job="ill",team="i",instance="m1",result="failed"}', values: 0+1x20 }
@@ -129,6 +130,7 @@ tests:
           - { labels: '{alertname="GossipdMembersDiffer",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdNoUsableEndpoint",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdServiceGone",job="ill",team="i"}', value: 1 }
+          - { labels: '{alertname="GossipdTagDown",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdFalseSuspicions",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdCertificateExpires",job="ill",team="i"}', value: 1 }
           - { labels: '{alertname="GossipdTasksFailToStart",job="ill",team="i"}', value: 1 }

@@ -9,7 +9,14 @@ use crate::web::WebServer;
 
 fn status(node: &Node) -> ServicesStatus {
     let whole = serde_json::from_str(&node.get("/v1/status/services").body).unwrap();
-    ServicesStatus { gone: Vec::new(), not_back: Vec::new(), registered: None, containers: None, ..whole }
+    ServicesStatus {
+        gone: Vec::new(),
+        not_back: Vec::new(),
+        registered: None,
+        containers: None,
+        serving_nodes: None,
+        ..whole
+    }
 }
 
 #[track_caller]

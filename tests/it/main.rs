@@ -82,6 +82,7 @@ mod standing;
 mod status;
 mod subscribers;
 mod systemd;
+mod tags;
 mod takeover;
 mod tokens;
 mod two_way_calls;

@@ -68,6 +68,9 @@ down      shop   0 of 2 tasks for 2 min: the node is down
     }
     // This answer is that of an agent which does not list them.
     expected["containers"] = Value::Null;
+    let row = &mut expected["rows"][0];
+    (row["cause"], row["nodes"], row["tag"]) = (json!("other"), json!([]), Value::Null);
+    expected["serving_nodes"] = json!([]);
     assert_eq!(report["services"], expected);
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd_client::api::{
-    FindingCode, GoneService, RegisteredService, RegisteredState, ServiceCause, ServiceRow, ServiceState,
-    ServicesStatus,
+    FindingCode, GoneService, RegisteredService, RegisteredState, RegisteredTag, ServiceCause, ServiceRow,
+    ServiceState, ServicesStatus,
 };
 use gossipd_core::node::{Node, Now};
 use gossipd_core::record::NodeId;
@@ -57,8 +57,8 @@ pub(in crate::agent) async fn report(
     let mut report = membership.core.query(add).await?;
 
     // The row of the agent stays, if other endpoints have the name of its service.
-    report.rows.sort_by(|a, b| (a.state, &a.name).cmp(&(b.state, &b.name)));
-    report.rows.dedup_by(|a, b| (a.state, &a.name) == (b.state, &b.name));
+    report.rows.sort_by(|a, b| (a.state, &a.name, &a.tag).cmp(&(b.state, &b.name, &b.tag)));
+    report.rows.dedup_by(|a, b| (a.state, &a.name, &a.tag) == (b.state, &b.name, &b.tag));
     Ok(report)
 }
 
@@ -70,7 +70,9 @@ fn add_registered(report: &mut ServicesStatus, services: &mut Services, node: &N
         return;
     }
 
-    for (service, tally) in services.tallies(&Absent::of(node), now.mono) {
+    let absent = Absent::of(node);
+    let mut tags = services.tag_tallies(&absent, now.mono);
+    for (service, tally) in services.tallies(&absent, now.mono) {
         if tally.has_only_tasks || services.is_gone(service) {
             continue;
         }
@@ -82,7 +84,15 @@ fn add_registered(report: &mut ServicesStatus, services: &mut Services, node: &N
         }
         let failed = tally.down_on.into_iter().chain(tally.failing_on).collect();
         let drained = Vec::from_iter(tally.drained_on);
-        registered.push(RegisteredService::new(service.to_owned(), state, tally.failing, failed, drained));
+        let mut entry = RegisteredService::new(service.to_owned(), state, tally.failing, failed, drained);
+        for (tag, of_tag) in tags.remove(service).unwrap_or_default() {
+            entry.tags.push(RegisteredTag::new(tag.to_owned(), of_tag.state()));
+            // The row of a service covers its tags.
+            if of_tag.state() == RegisteredState::Down && state != RegisteredState::Down {
+                report.rows.push(tag_row(row(services, node, now, service, &of_tag), tag));
+            }
+        }
+        registered.push(entry);
     }
 
     report.gone = services.gone().into_iter().map(|gone| ended(gone, gone.rebooted_ms.is_some(), now)).collect();
@@ -151,7 +161,16 @@ fn row(services: &Services, node: &Node, now: Now, service: &str, tally: &Tally)
         finding,
         cause: if tally.failing == 0 { ServiceCause::NodeDown } else { ServiceCause::CheckFailing },
         nodes: tally.down_on.union(&tally.failing_on).copied().collect(),
+        tag: None,
     }
+}
+
+fn tag_row(row: ServiceRow, tag: &str) -> ServiceRow {
+    let remedy = format!(
+        "repair that server, or let another one take over the tag {tag}: 'gossipctl endpoint ls --service {}' has each reason",
+        row.name
+    );
+    ServiceRow { tag: Some(tag.to_owned()), remedy, finding: None, ..row }
 }
 
 /// The numbers for the metrics. Services with failed endpoints are the last to be omitted.
@@ -168,7 +187,18 @@ pub(in crate::agent) async fn series(membership: &Membership) -> Result<ServiceS
     let count = move |node: &Node| {
         let services = &mut lock(&symptoms).services;
         services.review(node, clock.now());
-        let mut tallies = Vec::from_iter(services.tallies(&Absent::of(node), clock.now().mono));
+        let absent = Absent::of(node);
+        let by_name = services.tallies(&absent, clock.now().mono);
+        let mut tags_down = Vec::new();
+        for (service, tags) in services.tag_tallies(&absent, clock.now().mono) {
+            if by_name.get(service).is_some_and(|tally| tally.state() != RegisteredState::Down) {
+                let down = tags.into_iter().filter(|(_, tally)| tally.state() == RegisteredState::Down);
+                tags_down.extend(down.map(|(tag, _)| (service.to_owned(), tag.to_owned())));
+            }
+        }
+        tags_down.truncate(SERVICES_MAX);
+
+        let mut tallies = Vec::from_iter(by_name);
         tallies.sort_by_key(|(_, tally)| (tally.failed() == 0, tally.usable > 0));
         let omitted = tallies.len().saturating_sub(SERVICES_MAX);
         let counted = tallies.into_iter().take(SERVICES_MAX).map(|(service, tally)| ServiceEndpoints {
@@ -177,7 +207,7 @@ pub(in crate::agent) async fn series(membership: &Membership) -> Result<ServiceS
             failed: tally.failed(),
         });
         let gone = services.gone().into_iter().map(|gone| gone.service.clone()).collect();
-        ServiceSeries { services: counted.collect(), omitted, gone }
+        ServiceSeries { services: counted.collect(), omitted, gone, tags_down }
     };
     membership.core.query(count).await
 }

@@ -3,6 +3,7 @@
 //! `symptoms::services` limits the lists. The file can be outdated, or of a former membership.
 
 use gossipd_core::record::NodeId;
+use gossipd_core::record::network::{EndpointId, NetworkId};
 use serde::{Deserialize, Serialize};
 
 /// See the module.
@@ -13,6 +14,18 @@ pub(crate) struct Outages {
     pub gone: Vec<StoredGone>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaited: Vec<StoredAwaited>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<StoredHolder>,
+}
+
+/// An endpoint that was the last to serve a tag, and does not serve it now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredHolder {
+    pub service: String,
+    pub tag: String,
+    pub node: NodeId,
+    pub network: NetworkId,
+    pub id: EndpointId,
 }
 
 /// The endpoints of a service on a node that is down.

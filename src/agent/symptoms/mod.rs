@@ -6,6 +6,7 @@
 //! | [`flapping`] | members that fail again and again |
 //! | [`services`] | the one rule for the state of a registered service |
 //! | [`owners`] | why the endpoints of a member are not usable |
+//! | [`tags`] | which endpoints decide the state of a tag |
 //! | [`gone`] | services whose last endpoint has ended |
 //! | [`reboots`] | services that have not come back after a reboot |
 
@@ -14,6 +15,7 @@ mod gone;
 pub(super) mod owners;
 mod reboots;
 pub(super) mod services;
+mod tags;
 
 use std::sync::{Arc, Mutex};
 

@@ -25,10 +25,13 @@ use gossipd_core::wire::endpoint_delta::Scope;
 use super::gone::Gone;
 use super::owners::{Absence, Absent, host, is_drained, is_shutting_down};
 use super::reboots::{Reboots, Whereabouts};
+use super::tags::{Holder, Tags};
 use crate::agent::storage::outages::{Outages, StoredDown, StoredGone};
 
 /// The tables of a node have arrived so long after its return, or `tables-behind` says why not.
 const TABLES_MS: u64 = 10_000;
+/// The time for another endpoint to take over a tag whose check fails.
+const SWITCHOVER: Duration = Duration::from_secs(10);
 /// Pairs of a service and a node that is down on the disk, at most.
 const DOWN_MAX: usize = 1_000;
 
@@ -164,6 +167,7 @@ pub(in crate::agent) struct Services {
     down_since_ms: BTreeMap<NodeId, u64>,
     gone: Gone,
     reboots: Reboots,
+    tags: Tags,
     /// The time for the first pass of a check. The services agent waits as long for a task.
     start: Duration,
 }
@@ -197,6 +201,7 @@ impl Services {
             down_since_ms: BTreeMap::new(),
             gone: Gone::default(),
             reboots: Reboots::new(times, stored.awaited),
+            tags: Tags::recall(stored.tags),
             start: times.start,
         };
         for stored in stored.down.into_iter().take(DOWN_MAX) {
@@ -219,6 +224,7 @@ impl Services {
         new: Option<&Endpoint>,
         was_down: bool,
     ) {
+        self.tags.endpoint_changed(name, old, new);
         let before = old.and_then(|old| self.remove(name, old));
         let Some(new) = new else { return };
 
@@ -388,6 +394,14 @@ impl Services {
             self.gone.insert(gone);
         }
         self.gone.tidy(now.unix_ms, is_back);
+
+        let absent = LazyCell::new(|| Absent::of(node));
+        let has_ended = |name: EndpointName| match node.member(name.owner) {
+            None => is_forgotten(name.owner),
+            Some(owner) if owner.status == Status::Left => true,
+            Some(owner) => owner.status.is_up() && now.unix_ms.abs_diff(owner.since_ms) >= TABLES_MS,
+        };
+        self.tags.review(|name| !absent.0.contains_key(&name.owner), has_ended);
     }
 
     /// Since when a member that is down has been so.
@@ -422,7 +436,8 @@ impl Services {
             down.truncate(DOWN_MAX);
         }
         let gone = self.gone().into_iter().cloned().collect();
-        Outages { down, gone, awaited: self.reboots.awaited().cloned().collect() }
+        let is_down = |name: EndpointName| node.owner_down_since_ms(name.owner).is_some();
+        Outages { down, gone, awaited: self.reboots.awaited().cloned().collect(), tags: self.tags.to_store(is_down) }
     }
 
     pub(in crate::agent) fn is_empty(&self) -> bool {
@@ -468,6 +483,33 @@ impl Services {
             }
         }
         tallies
+    }
+
+    /// All tags that have had a usable endpoint, by service and tag. Only their [holders](super::tags) count.
+    pub(in crate::agent) fn tag_tallies(&self, absent: &Absent, now: Instant) -> BTreeMap<&str, Vec<(&str, Tally)>> {
+        let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for ((service, tag), holders) in self.tags.iter() {
+            let mut held = Service { endpoints: holders.len(), ..Service::default() };
+            for (name, holder) in holders {
+                match *holder {
+                    Holder::Enabled { is_monitored } => held.enabled.push(Enabled { owner: name.owner, is_monitored }),
+                    Holder::Out => {
+                        let unhealthy = self.by_name.get(service).and_then(|all| all.unhealthy.get(name));
+                        held.unhealthy.extend(unhealthy.map(|unhealthy| (*name, *unhealthy)));
+                    }
+                    Holder::Recalled => {
+                        _ = held.unhealthy.insert(*name, Unhealthy { since: now, onset: Onset::Unseen })
+                    }
+                }
+            }
+
+            let mut tally = self.tally(&held, absent, now);
+            if tally.latest_failure.is_some_and(|(_, age)| age < SWITCHOVER) {
+                tally = Tally { usable: tally.usable, in_transit: 1, ..Tally::default() };
+            }
+            by_service.entry(&**service).or_default().push((&**tag, tally));
+        }
+        by_service
     }
 
     fn tally(&self, service: &Service, absent: &Absent, now: Instant) -> Tally {

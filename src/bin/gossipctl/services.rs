@@ -26,15 +26,15 @@ pub(crate) fn in_state(report: &ServicesStatus, state: RegisteredState) -> impl 
 /// A row, or a service that waits, is disabled, is not back or is gone.
 struct Listed<'a> {
     state: &'static str,
-    name: &'a str,
+    name: String,
     what: &'a str,
     remedy: String,
 }
 
 fn listed(report: &ServicesStatus) -> Vec<Listed<'_>> {
-    let rows = report.rows.iter().map(|ServiceRow { name, state, what, remedy, finding, .. }| {
+    let rows = report.rows.iter().map(|row @ ServiceRow { state, what, remedy, finding, .. }| {
         let remedy = finding.map_or_else(|| printable(remedy), |code| format!("see the finding {}", code.word()));
-        Listed { state: state.word(), name, what, remedy }
+        Listed { state: state.word(), name: row.full_name(), what, remedy }
     });
     let mut all: Vec<_> = rows.collect();
 
@@ -45,16 +45,21 @@ fn listed(report: &ServicesStatus) -> Vec<Listed<'_>> {
             && !has_row
         {
             let remedy = printable(&waiting.remedy);
-            all.push(Listed { state: "waiting", name: &service.name, what: &waiting.what, remedy });
+            all.push(Listed { state: "waiting", name: service.name.clone(), what: &waiting.what, remedy });
         }
     }
     for service in in_state(report, RegisteredState::Disabled) {
         let remedy = format!("run 'gossipctl endpoint enable --service {}' on its nodes", printable(&service.name));
-        all.push(Listed { state: "disabled", name: &service.name, what: "all its endpoints are disabled", remedy });
+        all.push(Listed {
+            state: "disabled",
+            name: service.name.clone(),
+            what: "all its endpoints are disabled",
+            remedy,
+        });
     }
     for (state, ended) in [("not back", &report.not_back), ("gone", &report.gone)] {
         for GoneService { name, what, remedy, .. } in ended {
-            all.push(Listed { state, name, what, remedy: printable(remedy) });
+            all.push(Listed { state, name: name.clone(), what, remedy: printable(remedy) });
         }
     }
     all

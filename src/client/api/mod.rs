@@ -55,8 +55,8 @@ pub use self::network::{
 };
 pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
 pub use self::services::{
-    ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, ServiceCause,
-    ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
+    ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, RegisteredTag,
+    ServiceCause, ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,
 };
 pub use self::settings::{ClusterSettings, DataKey, FounderToken, SettingsRequest, UnlockKey, UnlockRequest};
 pub use self::spec::{

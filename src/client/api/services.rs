@@ -78,6 +78,28 @@ pub struct RegisteredService {
     pub failed: Vec<NodeId>,
     /// The drained nodes that have endpoints of it.
     pub drained: Vec<NodeId>,
+    /// Its tags that have had a usable endpoint, by name.
+    #[serde(default)]
+    pub tags: Vec<RegisteredTag>,
+}
+
+/// A tag of a registered service, such as `primary`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct RegisteredTag {
+    /// The tag, in lower case.
+    pub name: String,
+    /// The state of the endpoints that serve it, or that served it last. It is `suspect` for 10 s after a check has failed, so that
+    /// another endpoint can take over.
+    pub state: RegisteredState,
+}
+
+impl RegisteredTag {
+    /// A tag with these fields.
+    pub const fn new(name: String, state: RegisteredState) -> Self {
+        Self { name, state }
+    }
 }
 
 impl RegisteredService {
@@ -89,7 +111,7 @@ impl RegisteredService {
         failed: Vec<NodeId>,
         drained: Vec<NodeId>,
     ) -> Self {
-        Self { name, state, failing, failed, drained }
+        Self { name, state, failing, failed, drained, tags: Vec::new() }
     }
 }
 
@@ -277,6 +299,16 @@ pub struct ServiceRow {
     /// The nodes that the cause concerns: where the task or endpoint is, or which the task waits for.
     #[serde(default)]
     pub nodes: Vec<NodeId>,
+    /// Only the endpoints with this tag are down, and the service has others. `null`: the row is about the whole service.
+    #[serde(default)]
+    pub tag: Option<String>,
+}
+
+impl ServiceRow {
+    /// The name as clients ask for it: `SERVICE`, or `TAG.SERVICE`.
+    pub fn full_name(&self) -> String {
+        self.tag.as_ref().map_or_else(|| self.name.clone(), |tag| format!("{tag}.{}", self.name))
+    }
 }
 
 /// What has caused the state of a service. If its replicas have several causes, that of the replica which has lacked longest.

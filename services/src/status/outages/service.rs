@@ -240,6 +240,7 @@ impl Watched {
                 finding: None,
                 cause: cause.kind,
                 nodes: cause.nodes,
+                tag: None,
             }
         };
         let of_tasks = match self.verdict(now_ms) {

@@ -99,7 +99,7 @@ fn of_endpoints(snapshot: &Snapshot, key: &Key, reported_again: Duration) -> Abs
         return Absence::Unknown;
     }
     let is_short = key.kind == Kind::ServiceShort;
-    match snapshot.registered(&key.id).map(|service| service.state) {
+    match snapshot.registered_state(&key.id) {
         // After its start, a daemon counts no endpoint as failed before it has watched the check for a minute.
         Some(RegisteredState::Ready) if is_short && snapshot.well_for < reported_again => Absence::Unknown,
         Some(RegisteredState::Ready) if is_short => over("has all replicas again"),

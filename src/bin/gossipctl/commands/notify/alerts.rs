@@ -141,7 +141,10 @@ impl View<'_> {
                 all.insert(Key::new(kind, name), alert);
             }
         }
-        for RegisteredService { name, failed, .. } in snapshot.services.registered.iter().flatten() {
+        for RegisteredService { name, failed, tags, .. } in snapshot.services.registered.iter().flatten() {
+            for name in tags.iter().map(|tag| format!("{}.{name}", tag.name)) {
+                all.insert(Key::new(Kind::ServiceDown, &name), Alert::new(&name, "is down", ""));
+            }
             for kind in [Kind::ServiceDown, Kind::ServiceShort, Kind::ServiceGone] {
                 all.insert(Key::new(kind, name), Alert { nodes: failed.clone(), ..Alert::new(name, "is down", "") });
             }
@@ -317,16 +320,18 @@ impl View<'_> {
             };
 
             let registered = self.snapshot.registered(&row.name).filter(|_| kind == Kind::ServiceDown);
-            let nodes = registered.map(|service| service.failed.clone()).unwrap_or_default();
+            let failed = registered.map(|service| service.failed.clone()).unwrap_or_default();
+            let nodes = if row.tag.is_some() { row.nodes.clone() } else { failed };
+            let name = row.full_name();
             let has_failed_by_itself = matches!(row.state, ServiceState::Paused | ServiceState::RolledBack);
             let alert = Alert {
                 begun: Some(self.snapshot.seconds_ago(row.for_s)),
                 tasks: nodes.is_empty().then_some(Tasks::Serve),
                 nodes,
                 is_consequence: kind.is_warning() && !has_failed_by_itself && self.lacks_absent_node(row),
-                ..Alert::new(&row.name, predicate, &row.what)
+                ..Alert::new(&name, predicate, &row.what)
             };
-            all.insert(Key::new(kind, &row.name), alert);
+            all.insert(Key::new(kind, name), alert);
         }
     }
 

@@ -192,10 +192,9 @@ impl Silences {
     }
 
     fn note_usable(&mut self, now: Duration, snapshot: &Snapshot) {
-        let registered = snapshot.services.registered.iter().flatten();
-        let usable =
-            registered.filter(|service| matches!(service.state, RegisteredState::Ready | RegisteredState::Degraded));
-        self.usable = usable.map(|service| service.name.clone()).collect();
+        let is_usable = |state| matches!(state, RegisteredState::Ready | RegisteredState::Degraded);
+        self.usable =
+            snapshot.registered_names().filter(|(_, state)| is_usable(*state)).map(|(name, _)| name).collect();
 
         let Some(serving) = &snapshot.services.serving_nodes else { return };
         self.served.retain(|_, last| now < *last + STOPPING);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::api::{ContainerService, Finding, FindingCode, Member, RegisteredService, ServicesStatus};
+use crate::api::{ContainerService, Finding, FindingCode, Member, RegisteredService, RegisteredState, ServicesStatus};
 use crate::record::{Availability, NodeId, Role, Status};
 
 /// After its start, a daemon lists the members that only its disk knows within this time.
@@ -120,6 +120,23 @@ impl Snapshot {
     pub(super) fn registered(&self, name: &str) -> Option<&RegisteredService> {
         let all = self.services.registered.as_ref()?;
         all.get(all.binary_search_by(|service| service.name.as_str().cmp(name)).ok()?)
+    }
+
+    /// Each registered service, and each of its tags as `TAG.SERVICE`, with its state.
+    pub(super) fn registered_names(&self) -> impl Iterator<Item = (String, RegisteredState)> {
+        self.services.registered.iter().flatten().flat_map(|service| {
+            let tags = service.tags.iter().map(|tag| (format!("{}.{}", tag.name, service.name), tag.state));
+            [(service.name.clone(), service.state)].into_iter().chain(tags)
+        })
+    }
+
+    /// The state of a registered service, or of `TAG.SERVICE`.
+    pub(super) fn registered_state(&self, name: &str) -> Option<RegisteredState> {
+        let of_tag = |(dot, _): (usize, &str)| {
+            let service = self.registered(name.get(dot + 1..)?)?;
+            service.tags.iter().find(|tag| name.get(..dot) == Some(&tag.name)).map(|tag| tag.state)
+        };
+        self.registered(name).map(|service| service.state).or_else(|| name.match_indices('.').find_map(of_tag))
     }
 
     pub(super) fn container(&self, name: &str) -> Option<&ContainerService> {

@@ -32,6 +32,7 @@ type World = BTreeMap<String, (String, u64)>;
 ///   `drained-shutdown`, `full` (its disk), `removed`. `managers` has the letters of the managers; by default all nodes.
 /// - Names that begin with `s` are registered services on `d`: a state of the API, `gone`, or `none`.
 /// - `shop` is a service of containers: see [`Seen::container`]. `update` is the state of its update. `web` is another one, if it is named.
+/// - `tag` is the state of `primary.s1`, whose endpoint is on `d`.
 /// - `idle` has the letters of the nodes without services.
 /// - `daemon` is `well`, `isolated`, `unsynced`, `left` or `away`.
 /// - `finding` and `warning` are `none`, or codes with `+` between them. After `:` may follow the letters of its nodes, or
@@ -208,10 +209,19 @@ impl Seen<'_> {
         let mut rows = with(|state| state == "down");
         rows.extend(shop.iter().chain(&web).filter(|row| row["state"] == "down" || row["state"] == "short").cloned());
         rows.extend((shop.is_some() && !["", "none"].contains(&self.state("update"))).then(|| about("shop", "update")));
+        let mut registered = with(|state| !["", "none", "gone"].contains(&state));
+        if !self.state("tag").is_empty() {
+            registered[0]["tags"] = json!([{ "name": "primary", "state": self.state("tag") }]);
+        }
+        if self.state("tag") == "down" && self.state("s1") != "down" {
+            let mut row = about("s1", "tag");
+            (row["tag"], row["nodes"]) = (json!("primary"), json!([id("d")]));
+            rows.push(row);
+        }
         let unknown = (self.state("shop") == "unknown").then_some("no agent");
         json!({
             "unknown": unknown, "as_wanted": 0, "exempt": 0, "not_judged": 0, "rows": rows, "gone": with(|state| state == "gone"),
-            "registered": with(|state| !["", "none", "gone"].contains(&state)),
+            "registered": registered,
             "containers": unknown.is_none().then(|| Vec::from_iter(shop.into_iter().chain(web))),
             "serving_nodes": Vec::from_iter(NODES.into_iter().filter(|node| !self.state("idle").contains(node)).map(id)),
         })
@@ -618,6 +628,18 @@ const OUTAGES: &[Row] = &[
         "it waits for a drained node for less than a minute",
         "100 d=drained shop=waiting, 150 d=ready shop=well",
         300,
+        &[],
+    ),
+    (
+        "a tag is down beside its service, also across a restart of the notifier",
+        "1 s1=degraded tag=ready notifier@b=absent notifier@c=absent, 100 tag=down, 150 notifier@a=restarts tag=starting, 200 tag=ready",
+        300,
+        &["110 a: service primary.s1 is down", "210 a: service primary.s1 is up again"],
+    ),
+    (
+        "the node of a tag reboots",
+        "1 s1=ready tag=ready, 100 d=shutdown s1=degraded tag=down, 130 d=ready, 200 tag=ready",
+        600,
         &[],
     ),
     (
