@@ -6,7 +6,7 @@
 //!
 //! A change of the rule goes into the table test here, and into the table in `docs/concepts.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::network::EndpointState;
 use crate::record::{Availability, Status};
@@ -33,6 +33,41 @@ pub fn is_only_silent(state: EndpointState, labels: &BTreeMap<String, String>) -
 /// Whether a failure only says that a watched server has not started yet.
 pub fn is_start_failure(why: &str) -> bool {
     why.starts_with(STARTING_PORT)
+}
+
+/// What decides whether Prometheus scrapes an endpoint.
+#[derive(Debug, Clone, Copy)]
+pub struct Scraped<'a> {
+    /// Its state.
+    pub state: EndpointState,
+    /// Its task, `SERVICE.SLOT.ID`, if it belongs to a Docker service.
+    pub docker_task: Option<&'a str>,
+    /// The status of its node.
+    pub status: Status,
+    /// The availability of its node.
+    pub availability: Option<Availability>,
+}
+
+impl<'a> Scraped<'a> {
+    fn is_in_use(&self) -> bool {
+        self.state != EndpointState::Disabled
+            && self.status != Status::Left
+            && self.availability != Some(Availability::Drain)
+    }
+
+    fn slot(&self) -> Option<&'a str> {
+        Some(self.docker_task?.rsplit_once('.')?.0)
+    }
+}
+
+/// The endpoints that should answer. Those that have failed are among them, so that `up == 0` fires. A Docker task is disabled while it
+/// starts, and one on a failed node counts until another task serves its slot.
+pub fn scrape_targets<'a, T>(all: Vec<(T, Scraped<'a>)>) -> Vec<T> {
+    let ready = all.iter().filter(|(_, one)| one.is_in_use() && one.status == Status::Ready);
+    let served: BTreeSet<_> = ready.filter_map(|(_, one)| one.slot()).collect();
+    let is_replaced =
+        |one: &Scraped<'a>| one.status != Status::Ready && one.slot().is_some_and(|slot| served.contains(slot));
+    all.into_iter().filter(|(_, one)| one.is_in_use() && !is_replaced(one)).map(|(target, _)| target).collect()
 }
 
 /// Whether the endpoints of a node get new connections. A lower class comes first.
@@ -199,6 +234,25 @@ impl Observed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_endpoint_is_scraped_unless_it_is_out_of_use_or_a_replaced_task() {
+        use EndpointState::{Disabled, Enabled, Unhealthy};
+        let one = |state, docker_task, status| Scraped { state, docker_task, status, availability: None };
+        let all = vec![
+            ("unhealthy", one(Unhealthy, None, Status::Ready)),
+            ("suspect", one(Enabled, None, Status::Suspect)),
+            ("down", one(Enabled, None, Status::Down)),
+            ("left", one(Enabled, None, Status::Left)),
+            ("disabled", one(Disabled, None, Status::Ready)),
+            ("drained", Scraped { availability: Some(Availability::Drain), ..one(Enabled, None, Status::Ready) }),
+            ("replaced", one(Enabled, Some("a.b.1.x"), Status::Down)),
+            ("replacement", one(Enabled, Some("a.b.1.y"), Status::Ready)),
+            ("lost", one(Enabled, Some("a.b.2.x"), Status::Down)),
+            ("starting", one(Disabled, Some("a.b.2.y"), Status::Ready)),
+        ];
+        assert_eq!(scrape_targets(all), ["unhealthy", "suspect", "down", "replacement", "lost"]);
+    }
     use crate::record::NodeId;
     use crate::record::near::Nearness;
 

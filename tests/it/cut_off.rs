@@ -41,7 +41,7 @@ fn survivor_prefers_its_own_endpoints_in_discovery_until_another_node_answers() 
             let upstream = text.split("upstream ").find(|part| part.starts_with(service)).unwrap_or_default();
             let found = [
                 dig(dns, &["+short", &format!("{service}.service.gossip.internal")]).ok().lines().count(),
-                count(&survivor.get(&format!("/v1/discovery/prometheus?service={service}")).json()),
+                count(&survivor.get(&format!("/v1/discovery/prometheus?service={service}&usable=true")).json()),
                 upstream.lines().filter(|line| line.contains("server") && !line.contains("backup")).count(),
             ];
             if found == [endpoints; 3] { Ok(()) } else { Err(format!("{found:?}")) }

@@ -37,7 +37,7 @@ fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() 
     }
     let expect = |observer: &Node, expected: &[&str]| {
         wait_for(&format!("the targets {expected:?}"), || {
-            let listed = targets(observer, "service=shop");
+            let listed = targets(observer, "service=shop&usable=true");
             if listed == expected { Ok(()) } else { Err(format!("{listed:?}")) }
         });
         let usable = observer.ctl(&["endpoint", "ls", "--usable", "-q"]).ok();
@@ -53,7 +53,7 @@ fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() 
     expect(&nodes[0], &["10.0.9.1:80", "10.0.9.3:80"]);
     nodes[2].kill();
     expect(&nodes[0], &["10.0.9.1:80"]);
-    assert_eq!(targets(&nodes[0], "service=shop&port=9000"), ["10.0.9.1:9000"]);
+    assert_eq!(targets(&nodes[0], "service=shop&port=9000&usable=true"), ["10.0.9.1:9000"]);
     let notice = |service: &str| {
         let response = nodes[0].get(&format!("/v1/discovery/prometheus?service={service}"));
         response.header("gossipd-notice").map(str::to_owned)
@@ -61,6 +61,46 @@ fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() 
     assert_eq!((notice("shop"), notice("shpo").as_deref()), (None, Some("no endpoint has this service")));
     let all = nodes[0].ctl(&["endpoint", "ls", "-q"]).ok();
     assert_eq!(all.lines().count(), 3, "without --usable, all endpoints are listed: {all}");
+}
+
+#[test]
+fn failed_endpoints_and_nodes_stay_targets_and_those_that_are_out_of_use_do_not() {
+    let mut nodes = start_cluster(&["well", "sick", "dead", "disabled", "drained"]);
+    for node in &nodes {
+        node.ctl(&["endpoint", "add", "shop", "--port", "80", "--wait"]).ok();
+    }
+    disable(&nodes[3], &["shop"]);
+    nodes[0].ctl(&["node", "drain", "drained"]).ok();
+    assert_eq!(nodes[1].post("/v1/endpoints/shop/fail?reason=refused&wait=1m", "").status, 200);
+    nodes[2].kill();
+
+    let states = |query: &str| {
+        let groups = nodes[0].get(&format!("/v1/discovery/prometheus?{query}")).json();
+        let describe = |group: &Value| {
+            let label =
+                |name: &str| group["labels"][format!("__meta_gossipd_{name}")].as_str().unwrap_or("-").to_owned();
+            ["node", "node_status", "endpoint_state"].map(label).join(" ")
+        };
+        let mut all: Vec<_> = groups.as_array().unwrap().iter().map(describe).collect();
+        all.sort();
+        all
+    };
+    wait_for("the failed targets", || {
+        let found = states("service=shop");
+        if found == ["dead down enabled", "sick ready unhealthy", "well ready enabled"] {
+            Ok(())
+        } else {
+            Err(format!("{found:?}"))
+        }
+    });
+    assert_eq!(states("service=shop&usable=true"), ["well ready enabled"]);
+    assert_eq!((states("").len(), states("usable=true").len()), (5, 4));
+
+    let file = nodes[0].ctl(&["render", "--template", "prometheus", "--output", "-", "--once"]).ok();
+    let groups: Vec<Value> = serde_json::from_str(&file).unwrap();
+    let mut hosts: Vec<_> = groups.iter().filter_map(|group| group["labels"]["node"].as_str()).collect();
+    hosts.sort_unstable();
+    assert_eq!(hosts, ["dead", "sick", "well"]);
 }
 
 #[test]

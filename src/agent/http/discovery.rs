@@ -1,18 +1,20 @@
 //! `GET /v1/discovery/prometheus`: targets for Prometheus' `http_sd_config`.
 //!
-//! Nodes that are down or have left are not listed. Of the endpoints of a service, only the usable ones are, or else
-//! the last resort, as in DNS. An isolated node suspects no other node, so its list stays as it was. Once it is cut off, a service
-//! with a target on this node has [no other targets](own_first).
+//! Failed nodes and endpoints are targets, so that `up == 0` fires: see [`scrape_targets`]. With `usable`, the endpoints are those that
+//! DNS answers with. A node that is cut off then lists [no other targets](own_first) for a service that it has itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue};
 use gossipd_client::api::{Member, Port, Problem, PrometheusQuery, PrometheusTargets};
-use gossipd_core::record::NodeId;
+use gossipd_core::node::Node;
 use gossipd_core::record::network::{Endpoint, Protocol};
-use gossipd_core::traffic::own_first;
+use gossipd_core::record::spec::{SpecEntry, SpecValue};
+use gossipd_core::record::{NodeId, Status};
+use gossipd_core::reserved::{SERVICES, TASK_LABEL};
+use gossipd_core::traffic::{Scraped, own_first, scrape_targets};
 
 use super::extract::{App, Json, Params, parse_list};
 use super::members::is_gone;
@@ -20,6 +22,7 @@ use super::members::is_gone;
 use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::endpoints::listing::{self, ListedEndpoint, Selection};
+use crate::agent::membership::Membership;
 
 /// Port of `node_exporter`.
 const NODE_EXPORTER_PORT: u16 = 9100;
@@ -28,32 +31,68 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!("/v1/discovery/prometheus", get(prometheus)))
 }
 
-/// Targets for Prometheus (`http_sd_config`): the nodes that are not down, or the endpoints of a service that take
-/// traffic. If no endpoint has the service, the answer is an empty list with the header `gossipd-notice`, which says so.
+/// Targets for Prometheus (`http_sd_config`): the nodes, or the endpoints of a service that are neither disabled nor drained. Failed
+/// ones are included. If no endpoint has the service, the answer is an empty list with the header `gossipd-notice`, which says so.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/discovery/prometheus", params(PrometheusQuery),
     responses((status = 200, description = "One group per node or endpoint.", body = Vec<PrometheusTargets>), openapi::OfList)))]
 pub(super) async fn prometheus(
     State(daemon): App,
-    Params(PrometheusQuery { service, port }): Params<PrometheusQuery>,
+    Params(PrometheusQuery { service, port, usable }): Params<PrometheusQuery>,
 ) -> Result<(HeaderMap, Json<Vec<PrometheusTargets>>), Problem> {
     let port = port.map(std::num::NonZeroU16::get);
     let membership = daemon.member()?;
     let members = membership.members().await?.members;
     if service.is_none() {
-        let live = members.iter().filter(|member| !is_gone(member));
+        let live = members.iter().filter(|member| member.status != Status::Left && !(usable && is_gone(member)));
         let groups = live.map(|member| of_node(member, port.unwrap_or(NODE_EXPORTER_PORT))).collect();
         return Ok((HeaderMap::new(), Json(groups)));
     }
     let services: Vec<String> = parse_list("service", service.as_ref())?;
     let mut notice = HeaderMap::new();
     let all = Selection { services, ..Selection::default() };
-    let offered = Selection { usable: true, last_resort: true, ..all.clone() };
-    let offered = listing::list(&membership, offered).await?.endpoints;
-    if offered.is_empty() && listing::list(&membership, all).await?.endpoints.is_empty() {
+    let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
+    let listed = listing::list(&membership, all.clone()).await?.endpoints;
+    if listed.is_empty() {
         notice.insert("gossipd-notice", HeaderValue::from_static("no endpoint has this service"));
     }
-    let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
-    Ok((notice, Json(of_endpoints(&offered, &owners, port))))
+    if usable {
+        let offered = listing::list(&membership, Selection { usable: true, last_resort: true, ..all }).await?.endpoints;
+        return Ok((notice, Json(of_endpoints(&offered, &owners, port))));
+    }
+
+    let listed = without_removed_services(&membership, listed).await?;
+    let described = listed.iter().filter_map(|ListedEndpoint { name, endpoint, .. }| {
+        let owner = *owners.get(&name.owner)?;
+        let docker_task = endpoint.task.as_deref().filter(|_| endpoint.labels.contains_key(TASK_LABEL));
+        let scraped =
+            Scraped { state: endpoint.state, docker_task, status: owner.status, availability: owner.availability };
+        Some((of_endpoint(endpoint, owner, port), scraped))
+    });
+    let mut groups = scrape_targets(described.collect());
+    groups.retain(|group| !group.targets.is_empty());
+    Ok((notice, Json(groups)))
+}
+
+/// A node that is down cannot withdraw the tasks of a Docker service that was removed since.
+async fn without_removed_services(
+    membership: &Membership,
+    mut listed: Vec<ListedEndpoint>,
+) -> Result<Vec<ListedEndpoint>, Problem> {
+    let is_stranded =
+        |one: &ListedEndpoint| one.owner_down_since_ms.is_some() && one.endpoint.labels.contains_key(TASK_LABEL);
+    if !listed.iter().any(is_stranded) {
+        return Ok(listed);
+    }
+    let stored = |node: &Node| -> BTreeSet<String> {
+        let service = |entry: &SpecEntry| match &entry.value {
+            SpecValue::Register(name, Some(_)) => name.strip_prefix(SERVICES).map(str::to_owned),
+            _ => None,
+        };
+        node.specs().iter().filter_map(|entry| service(entry)).collect()
+    };
+    let stored = membership.core.query(stored).await?;
+    listed.retain(|one| !is_stranded(one) || one.endpoint.service.as_ref().is_some_and(|of| stored.contains(&of.name)));
+    Ok(listed)
 }
 
 /// The targets of the endpoints, in their order.
@@ -88,6 +127,7 @@ fn of_endpoint(endpoint: &Endpoint, owner: &Member, port: Option<u16>) -> Promet
     let mut labels = node_labels(owner);
     let service = endpoint.service.as_ref().map(|service| service.name.clone());
     labels.extend(service.map(|name| (meta("service"), name)));
+    labels.insert(meta("endpoint_state"), endpoint.state.word().to_owned());
     labels.extend(endpoint.task.clone().map(|task| (meta("task"), task)));
     labels.extend(endpoint.labels.iter().map(|(key, value)| (meta_label("endpoint_label", key), value.clone())));
     let addr = endpoint.addresses.first().map(|cidr| cidr.addr);

@@ -98,6 +98,10 @@ impl Template {
         self.has_services
     }
 
+    pub(crate) fn reads_targets(&self) -> bool {
+        self.selectors.reads_targets()
+    }
+
     pub(crate) const fn last_resort(&self) -> LastResort {
         self.last_resort
     }

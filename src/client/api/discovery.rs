@@ -17,6 +17,9 @@ pub struct PrometheusQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", param(value_type = Option<u16>, minimum = 1))]
     pub port: Option<std::num::NonZeroU16>,
+    /// Leave out what has failed: list only nodes that are not down, or the endpoints that take traffic, as DNS does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub usable: bool,
 }
 
 /// A group of targets in the format of Prometheus' `http_sd_config`.

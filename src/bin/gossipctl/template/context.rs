@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use gossipd_core::reserved::HOSTS_LABEL;
+use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL};
+use gossipd_core::traffic::{Scraped, scrape_targets};
 use minijinja::Value;
 use serde::Serialize;
 
@@ -34,6 +35,8 @@ pub(crate) struct ServiceView {
     pub(crate) endpoints: Vec<EndpointView>,
     /// The same for TCP, each address and port once.
     pub(crate) servers: Vec<EndpointView>,
+    /// What Prometheus should scrape: like `servers`, but with the failed ones. See [`Context::with_targets`].
+    pub(crate) targets: Vec<EndpointView>,
 }
 
 /// An address and port that can take traffic.
@@ -301,7 +304,7 @@ impl Context {
             let endpoints = best(offered.iter(), last_resort);
             let mut servers = best(offered.iter().filter(|(_, view)| view.protocol == Protocol::Tcp), last_resort);
             servers.dedup_by_key(|server| (server.address, server.port));
-            ServiceView { name, config_name, endpoints, servers: from_zero(servers) }
+            ServiceView { name, config_name, endpoints, servers: from_zero(servers), targets: Vec::new() }
         });
         let services = services.collect();
         let present = members.into_iter().filter(|member| member.status != Status::Left);
@@ -321,6 +324,29 @@ impl Context {
         Self { services, nodes }
     }
 
+    /// This context with the `targets` of its services. Few templates read them.
+    pub(crate) fn with_targets<'a>(mut self, endpoints: impl Iterator<Item = &'a Endpoint>) -> Self {
+        let owners: BTreeMap<_, _> = self.nodes.iter().map(|node| (node.member.id, &node.member)).collect();
+        let described = endpoints.filter_map(|endpoint| {
+            let owner = *owners.get(&endpoint.node)?;
+            let docker_task = endpoint.task.as_deref().filter(|_| endpoint.labels.contains_key(TASK_LABEL));
+            let scraped =
+                Scraped { state: endpoint.state, docker_task, status: owner.status, availability: owner.availability };
+            Some(((&endpoint.service.as_ref()?.name, views(endpoint, owner, 0)), scraped))
+        });
+        let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (name, views) in scrape_targets(described.collect()) {
+            by_service.entry(name).or_default().extend(views.into_iter().filter(|view| view.protocol == Protocol::Tcp));
+        }
+
+        for service in &mut self.services {
+            service.targets = by_service.remove(&service.name).unwrap_or_default();
+            service.targets.sort_by(|a, b| a.key().cmp(&b.key()));
+            service.targets.dedup_by_key(|target| (target.address, target.port));
+        }
+        self
+    }
+
     /// This context, where each service that has lost all endpoints keeps those of other nodes that `former` has.
     pub(crate) fn with_lost_services(self, former: &Self) -> Self {
         let me = self.nodes.iter().find(|node| node.member.is_self).map(|node| hostname(&node.member));
@@ -329,12 +355,18 @@ impl Context {
         };
         let mut services: BTreeMap<_, _> =
             self.services.into_iter().map(|service| (service.name.clone(), service)).collect();
-        for ServiceView { name, endpoints, servers, .. } in &former.services {
+        for ServiceView { name, endpoints, servers, targets, .. } in &former.services {
             let (endpoints, servers) = (of_others(endpoints), of_others(servers));
             if !endpoints.is_empty() && services.get(name).is_none_or(|present| present.endpoints.is_empty()) {
                 services.insert(
                     name.clone(),
-                    ServiceView { name: name.clone(), config_name: String::new(), endpoints, servers },
+                    ServiceView {
+                        name: name.clone(),
+                        config_name: String::new(),
+                        endpoints,
+                        servers,
+                        targets: targets.clone(),
+                    },
                 );
             }
         }
@@ -363,6 +395,7 @@ impl Context {
             config_name: service.config_name.clone(),
             endpoints: adapt(&service.endpoints),
             servers: adapt(&service.servers),
+            targets: service.targets.clone(),
         });
         Some(Self { services: services.collect(), nodes: self.nodes.clone() })
     }
@@ -395,6 +428,7 @@ impl Context {
                 config_name: service.config_name.clone(),
                 endpoints: both(&known.endpoints, &service.endpoints),
                 servers: both(&known.servers, &service.servers),
+                targets: service.targets.clone(),
             })
         });
         let known: BTreeSet<_> = former.nodes.iter().map(|node| node.member.id).collect();

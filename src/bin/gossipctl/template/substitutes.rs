@@ -62,6 +62,11 @@ impl Selectors {
         selectors
     }
 
+    /// Whether the template reads the `targets` of a service.
+    pub(crate) fn reads_targets(&self) -> bool {
+        self.named.contains("targets")
+    }
+
     /// Whether the template can use an endpoint as a fallback.
     pub(crate) fn reads_priority(&self) -> bool {
         self.named.contains("priority")

@@ -175,7 +175,7 @@ impl Cluster {
         let context =
             Context::select(self.members.iter(), self.networks.endpoints(), wanted, &domain, template.last_resort());
         self.domain = Some(domain);
-        Ok(context)
+        Ok(if template.reads_targets() { context.with_targets(self.networks.endpoints()) } else { context })
     }
 }
 
