@@ -59,3 +59,21 @@ pub(crate) fn why_out(endpoint: Option<&Endpoint>) -> &str {
         Some(endpoint) => endpoint.labels.get(CHECK_FAILURE_LABEL).map_or("no check has passed yet", String::as_str),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use testkit::contract;
+
+    use super::*;
+
+    #[test]
+    fn note_and_mark_are_those_of_the_contract() {
+        let text = contract::line("maintenance note");
+        let note: Note = serde_json::from_str(text).unwrap();
+        assert_eq!((note.reason, serde_json::to_string(&note).unwrap().as_str()), (NoteReason::Drain, text));
+
+        let text = contract::line("maintenance mark");
+        let mark: Mark = serde_json::from_str(text).unwrap();
+        assert_eq!((mark.nodes.len(), serde_json::to_string(&mark).unwrap().as_str()), (1, text));
+    }
+}
