@@ -4,7 +4,8 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Stdio;
 
-use gossipd::api::{FindingCode, RegisteredState, ServicesStatus};
+use gossipd::api::{FindingCode, ProgramReport, RegisteredState, ReportKind, ServicesStatus};
+use gossipd::client::Client;
 use gossipd::record::Status;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -323,6 +324,27 @@ fn released_version_starts_beside_the_file_of_outages_and_leaves_it() {
     nodes[0].set_programs(present_programs());
     nodes[0].terminate_and_restart();
     wait_for_services(&nodes[0], "ledger Down, web Ready, queue gone");
+}
+
+#[tokio::test]
+#[ignore = "needs the released programs"]
+async fn released_version_lists_a_report_with_subjects_without_them() {
+    let Some(released) = released_programs() else { return };
+    for (programs, services) in [(present_programs().to_owned(), vec!["web"]), (released.to_path_buf(), vec![])] {
+        let mut node = Node::new("a");
+        node.set_programs(&programs);
+        node.start();
+        node.init();
+        let mut report = ProgramReport::new(Some("no room".to_owned()), String::new(), 60).of_kind(ReportKind::Tasks);
+        report.services.push("web".to_owned());
+        let client = Client::connect(node.socket()).await.unwrap();
+        client.report_problem("services", &report).await.unwrap();
+
+        let findings = client.status().await.unwrap().findings;
+        let finding = findings.iter().find(|finding| finding.code == FindingCode::TasksFailing).unwrap();
+        assert_eq!(finding.what, "no room");
+        assert_eq!(finding.services, services);
+    }
 }
 
 #[test]
