@@ -10,7 +10,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use crate::harness::{Node, Running, disable, in_parallel, squeezed, start_cluster, wait_for, wait_for_output};
+use crate::harness::{
+    Node, Running, disable, drain_last_endpoint, in_parallel, squeezed, start_cluster, wait_for, wait_for_output,
+};
 use crate::port_watch::{Server, state, wait_for_state};
 use crate::web::WebServer;
 
@@ -320,7 +322,7 @@ fn activate_waits_for_the_node_and_for_the_services_that_were_usable_at_the_drai
     activate.succeeds();
 
     // A server that was stopped a moment ago still counts as healthy.
-    nodes[0].ctl(&["node", "drain", "two"]).ok();
+    drain_last_endpoint(&nodes[0], &["node", "drain", "two"], "broken");
     servers[0].stop();
     fails(&nodes[0], &["node", "activate", "--timeout", "2s", "two"], &["web on two is not back"]);
 }

@@ -116,8 +116,8 @@ fn disable_with_wait_names_the_nodes_that_have_not_confirmed() {
     nodes[2].signal(nix::sys::signal::Signal::SIGSTOP);
     // The second request writes nothing and has the same result.
     for _ in 0..2 {
-        let output = nodes[0].ctl(&["endpoint", "disable", "--wait=1s", "shop.1"]);
-        assert_eq!(output.code, 1, "{output:?}");
+        let output = nodes[0].ctl(&["endpoint", "enable", "--wait=1s", "shop.1"]);
+        assert_eq!(output.code, 0, "a late node is a warning: {output:?}");
         assert!(output.stderr.contains(&third) && output.stderr.contains("have not confirmed it yet"), "{output:?}");
         assert!(!output.stderr.contains(&second), "two has confirmed it: {output:?}");
         let flags = ["--network", "web", "--task", "shop.9", "--address", "10.0.9.9/24", "--wait=1s"];
@@ -598,7 +598,7 @@ fn queries_about_unattached_or_unknown_nodes_are_refused() {
     for arguments in [
         &["endpoint", "ls", "--state", "asleep"][..],
         &["endpoint", "ls", "--port", "80/icmp"],
-        &["endpoint", "set", "--network", "web", "--address", "10.0.9.5"],
+        &["endpoint", "set", "--network", "web", "--address", "10.0.9.5/33"],
     ] {
         one.ctl(arguments).fails(2, &[arguments.last().unwrap()]);
     }
@@ -661,6 +661,8 @@ fn writes_over_the_wait_limit_take_effect_and_return_503() {
         let output = one.ctl(&["endpoint", "disable", "--force", "shop.1"]);
         let texts = ["the change is in force", "64 requests wait"];
         assert!(output.code == 1 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
+        let output = one.ctl(&["endpoint", "enable", "shop.1"]);
+        assert!(output.code == 0 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
         assert_eq!(endpoints(one).unwrap()[0].state, EndpointState::Enabled);
         two.signal(nix::sys::signal::Signal::SIGCONT);
         let served =

@@ -78,7 +78,7 @@ fn suspicion_takes_away_an_endpoint_with_a_usable_sibling_and_leaves_the_last_on
                 .map(|query| services(observer, query));
             let file = observer.ctl(&["render", "--once", "--template", "nginx", "--output", "-"]).ok();
             let servers = file.matches(&format!("server {}:80;", nodes[2].ip)).count();
-            let targets = observer.get("/v1/discovery/prometheus?service=db,web").body;
+            let targets = observer.get("/v1/discovery/prometheus?service=db,web&usable=true").body;
             let scraped = targets.matches(&format!("\"{}:80\"", nodes[2].ip)).count();
             if found == expected && [servers, scraped] == [usize::from(is_rendered); 2] {
                 Ok(())
@@ -89,7 +89,7 @@ fn suspicion_takes_away_an_endpoint_with_a_usable_sibling_and_leaves_the_last_on
     };
     expect([&["web"], &["db", "web"], &["db", "web"]], true);
 
-    drain_last_endpoint(observer, &["node", "drain", "c"], "db");
+    drain_last_endpoint(observer, &["node", "drain", "--detach", "c"], "db");
     expect([&["web"], &["web"], &["web"]], false);
 }
 

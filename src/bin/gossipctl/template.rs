@@ -145,7 +145,7 @@ mod tests {
         let disabled = Endpoint { state: EndpointState::Disabled, ..endpoint("db", "10.0.0.1/32") };
         let all = [endpoint("web", "fd00::1/128"), endpoint("web", "10.0.0.1/32"), disabled];
         let wanted: Vec<_> = wanted.iter().map(|name| (*name).to_owned()).collect();
-        Context::new([&node, &left].into_iter(), all.iter(), &wanted, "gossip.internal")
+        Context::new([&node, &left].into_iter(), all.iter(), &wanted, "gossip.internal").with_targets(all.iter())
     }
 
     fn built_in(name: &str, wanted: &[&str]) -> String {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
-use gossipd_core::reserved::REBOOT_TIME;
+use gossipd_core::reserved::RebootTimes;
 
 use crate::planner::plan::Side;
 
@@ -85,7 +85,7 @@ impl Contact {
             return false;
         }
         let since_ms = *self.reboot_since_ms.get_or_insert(now_ms);
-        unreached.len() == 1 || u128::from(now_ms.saturating_sub(since_ms)) < REBOOT_TIME.as_millis()
+        unreached.len() == 1 || u128::from(now_ms.saturating_sub(since_ms)) < RebootTimes::DEFAULT.reboot.as_millis()
     }
 }
 

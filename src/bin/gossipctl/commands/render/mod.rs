@@ -60,7 +60,8 @@ Examples:
 Variables of a template:
   services   NAME and ENDPOINTS of each service: those that can take traffic, with address, port, protocol, hostport, node,
              task, labels, weight, and priority: 0 if it takes the traffic of this machine. SERVERS are those over TCP, each
-             address and port once. CONFIG_NAME is valid in configuration files
+             address and port once. TARGETS also has the failed ones, for Prometheus. CONFIG_NAME is valid in
+             configuration files
   nodes      nodes that have not left: hostname, ip, status, availability, role, labels, id, in_hosts
 MiniJinja's syntax: {% for service in services %}{{ service.name }}{% endfor %}";
 

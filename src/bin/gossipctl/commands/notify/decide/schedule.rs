@@ -55,7 +55,7 @@ impl Schedule<'_> {
         }
 
         let mut changes = BTreeMap::new();
-        for (key, record) in &self.records {
+        for (key, record) in self.records {
             let due = match record.absence {
                 None if record.sent.is_none() && !record.is_silenced => {
                     record.counted_from + self.settings.delay(key.kind) + wait_for_turn(&record.alert, peers, |_| true)
