@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use gossipd_core::node::Member;
 
-use super::subjects::Named;
+use super::named::Named;
 use crate::agent::security::Trust;
 use crate::agent::security::settings::Registers;
 

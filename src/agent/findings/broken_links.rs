@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use gossipd_core::node::Member;
 use gossipd_core::record::{NodeId, Status};
 
+use super::named::Described;
 use super::refusals::{list, name};
-use super::subjects::Described;
 
 fn region(member: &Member) -> Option<&str> {
     member.place().region

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use gossipd_core::node::Member;
 use gossipd_core::record::NodeId;
 
+use super::named::Named;
 use super::refusals::list;
-use super::subjects::Named;
 use crate::agent::symptoms::flapping::CALM;
 
 /// The members in trouble.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use gossipd_core::node::{Member, MissingTables};
 use gossipd_core::record::NodeId;
 
+use super::named::Described;
 use super::refusals::{list, name};
-use super::subjects::Described;
 
 /// What is missing, in words.
 pub(super) fn describe(missing: &MissingTables, members: &[Member]) -> Described {

@@ -14,6 +14,7 @@ mod facts;
 mod former_address;
 mod members;
 mod missing_tables;
+mod named;
 mod neighbours;
 mod programs;
 pub(super) mod refusals;

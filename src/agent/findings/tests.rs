@@ -368,7 +368,7 @@ fn codes_without_a_class_are_those_that_only_doctor_reports() {
 
 #[test]
 fn finding_carries_all_its_nodes_also_those_that_its_text_only_counts() {
-    let suspects: Vec<subjects::Named> = "abcdefgh".split_inclusive(|_| true).map(Into::into).collect();
+    let suspects: Vec<named::Named> = "abcdefgh".split_inclusive(|_| true).map(Into::into).collect();
     let finding = facts(|known| known.unconfirmed.suspects = suspects.clone()).findings().remove(0);
     assert!(finding.what.contains("and 3 more"), "{finding:?}");
     assert_eq!(finding.nodes, Vec::from_iter(suspects.iter().map(|node| node.id)));

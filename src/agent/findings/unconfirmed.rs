@@ -3,8 +3,8 @@
 use gossipd_core::node::Member;
 use gossipd_core::record::{NodeId, Status};
 
+use super::named::Named;
 use super::refusals::list;
-use super::subjects::Named;
 
 /// The suspects that do not go down.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use gossipd_core::record::Status;
 use gossipd_core::reserved::{Feature, Programs};
 use gossipd_core::wire::protocol::Protocol;
 
-use super::subjects::Named;
+use super::named::Named;
 
 /// What this node knows of the other members' versions.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_off_node_gives_proxies_the_other_nodes_as_backups_and_prometheus_only_its_own_target() {
+    fn cut_off_node_gives_proxies_the_other_nodes_as_backups_and_prometheus_all_targets() {
         let lines = |name: &str, word: &str| {
             let text = Template::load(name).unwrap().render(&context(true)).unwrap();
             let with_word = text.lines().filter(|line| line.contains(word));
@@ -215,6 +215,6 @@ mod tests {
         for proxy in ["nginx", "haproxy"] {
             assert_eq!([lines(proxy, "server"), lines(proxy, " backup")], ["1232", "23"], "{proxy}");
         }
-        assert_eq!(lines("prometheus", "targets"), "12");
+        assert_eq!(lines("prometheus", "targets"), "1232");
     }
 }

@@ -37,8 +37,8 @@ const TOOLS: [&str; 8] = [
 const PAUSE: Duration = Duration::from_millis(40);
 /// In place of the default limits, which would add twelve minutes to each broken release.
 const SHORT_TIMEOUT: &str = "--timeout 15s";
-/// The unit of the page, with its server under `endpoint add --`.
-const WRAP: &str = r"sed -i 's|^ExecStart=|SupplementaryGroups=gossipd\nExecStart=/usr/bin/gossipctl endpoint add web --port 8000 --check http://127.0.0.1:8000/ -- |' /etc/systemd/system/web.service; systemctl daemon-reload";
+/// The unit of the page, with its server under `endpoint add --`, which needs write access.
+const WRAP: &str = r"sed -i '/^User=/d; s|^ExecStart=\(.*\)|ExecStart=/usr/bin/gossipctl endpoint add web --port 8000 --check http://127.0.0.1:8000/ -- \1 --user www-data|' /etc/systemd/system/web.service; systemctl daemon-reload";
 
 /// A section of the page. The machines have all packages already, so `apt-get` only has to start their units.
 fn section(number: u32) -> String {
