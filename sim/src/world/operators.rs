@@ -338,8 +338,12 @@ impl World {
         let (now_us, process) = (self.now_us(), self.host(host).process());
         let Some((specs, members)) = self.oracle.specs.note_acked((host, process), nonce, now_us) else { return };
         let listed = self.listed_active(host);
+        // The wait names them as unconfirmed.
+        let skipped = self.node(host).map(|node| node.skipped_acks(nonce)).unwrap_or_default();
         for spec in specs {
-            let stayed = members.iter().filter(|(member, id)| listed.contains(member) && self.node_id(*member) == *id);
+            let stayed = members.iter().filter(|(member, id)| {
+                listed.contains(member) && self.node_id(*member) == *id && !skipped.contains(id)
+            });
             let mut members = stayed.map(|(member, _)| *member);
             let has = |member| {
                 self.holds(member, &spec)

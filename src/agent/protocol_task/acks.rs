@@ -45,7 +45,8 @@ impl Drop for AckWait {
 }
 
 impl CoreHandle {
-    /// Waits until all members concerned have acknowledged `target`, at most `timeout`.
+    /// Waits until all members concerned have acknowledged `target`, at most `timeout`. It does not wait for the disk of a member
+    /// that cannot store.
     ///
     /// # Errors
     /// [`AckError`]: it is unknown which members have it.
@@ -57,11 +58,11 @@ impl CoreHandle {
         loop {
             let read = move |node: &Node| {
                 let (confirmed, unconfirmed) = (node.acked_by(nonce)?, node.awaited_acks(nonce)?);
-                Some(Acks { confirmed, unconfirmed })
+                Some((Acks { confirmed, unconfirmed }, node.has_possible_acks(nonce)))
             };
-            let acks = self.query(read).await?.ok_or(AckError::Busy)?;
+            let (acks, is_over) = self.query(read).await?.ok_or(AckError::Busy)?;
             // Progress changes only when all have acknowledged. At the deadline the partial result is read.
-            if acks.unconfirmed.is_empty() || tokio::time::Instant::now() >= deadline {
+            if is_over || tokio::time::Instant::now() >= deadline {
                 return Ok(acks);
             }
             if let Ok(changed) = tokio::time::timeout_at(deadline, progress.changed()).await {

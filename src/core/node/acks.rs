@@ -8,6 +8,8 @@
 //! acknowledges them as soon as it has them, and a program on it that reports so has applied them
 //! ([`Command::Applied`](super::Command::Applied)). That also holds for the node that asks.
 //!
+//! A member that cannot store will not confirm a spec entry. It is asked, and stays among the missing ones, but no wait lasts for it.
+//!
 //! Inputs: [`Acks::wait`], answers, reports of the program that applies endpoints. Output: [`Event::Acked`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,6 +108,12 @@ impl Wait {
         concerned(members, endpoints, &self.subject).filter(|id| self.pending.contains(id)).chain(me)
     }
 
+    /// Whether no member is left whose answer can come.
+    fn is_over(&self, me: NodeId, members: &MemberList, endpoints: &Endpoints) -> bool {
+        let cannot_store = |id| members.get(id).and_then(|member| member.meta).is_some_and(|meta| *meta.cannot_store);
+        self.unacked(me, members, endpoints).all(|id| matches!(self.subject, AckSubject::Specs(_)) && cannot_store(id))
+    }
+
     /// Asks a member.
     fn ask(&self, parts: &mut Parts<'_>, members: &MemberList, id: NodeId, nonce: u32) {
         let Some(member) = members.get(id) else { return };
@@ -182,6 +190,11 @@ impl Acks {
         Some(wait.unacked(core.me.id, members, endpoints).collect())
     }
 
+    /// Whether a question has got all answers that can come.
+    pub(super) fn is_over(&self, core: &Context, members: &MemberList, endpoints: &Endpoints, nonce: u32) -> bool {
+        self.waits.get(&nonce).is_none_or(|wait| wait.is_over(core.me.id, members, endpoints))
+    }
+
     /// Members that have acknowledged; none: there is no such question.
     pub(super) fn acked_by(&self, nonce: u32) -> Option<Vec<NodeId>> {
         Some(self.waits.get(&nonce)?.acked.iter().copied().collect())
@@ -224,7 +237,7 @@ impl Acks {
         self.check_own_ack(parts, members, nonce);
         let Some(pending) = self.missing(parts.core, members, parts.endpoints, nonce) else { return };
         let Some(wait) = self.waits.get_mut(&nonce) else { return };
-        if pending.is_empty() {
+        if wait.is_over(parts.core.me.id, members, parts.endpoints) {
             return parts.core.effect(Event::Acked { nonce });
         }
         let from = wait.asked_up_to;
@@ -331,7 +344,7 @@ impl Acks {
 
     fn stop_waiting_for(&mut self, parts: &mut Parts<'_>, members: &MemberList, member: NodeId, nonce: u32) {
         let Some(wait) = self.waits.get_mut(&nonce) else { return };
-        if wait.pending.remove(&member) && wait.unacked(parts.core.me.id, members, parts.endpoints).next().is_none() {
+        if wait.pending.remove(&member) && wait.is_over(parts.core.me.id, members, parts.endpoints) {
             parts.core.effect(Event::Acked { nonce });
         }
     }

@@ -196,7 +196,8 @@ pub enum Event {
         new: Option<Conflict>,
     },
     /// All members have the change that [`Node::handle_await_spec_acks`](super::Node::handle_await_spec_acks)
-    /// or [`Node::handle_await_endpoint_acks`](super::Node::handle_await_endpoint_acks) waits for.
+    /// or [`Node::handle_await_endpoint_acks`](super::Node::handle_await_endpoint_acks) waits for. Members that cannot
+    /// store may lack a spec entry.
     Acked {
         /// The number that the call returned.
         nonce: u32,

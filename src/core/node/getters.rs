@@ -443,6 +443,19 @@ impl Node {
         self.acks.acked_by(nonce)
     }
 
+    /// Whether a question has got all answers that can come: the [awaited members](Self::awaited_acks) cannot store, or there is none.
+    pub fn has_possible_acks(&self, nonce: u32) -> bool {
+        self.acks.is_over(&self.core, self.members.list(), &self.endpoints, nonce)
+    }
+
+    /// The members that a question about spec entries has not waited for, as they cannot store.
+    pub fn skipped_acks(&self, nonce: u32) -> Vec<NodeId> {
+        let cannot_store = |id: &NodeId| {
+            self.members.list().get(*id).and_then(|member| member.meta).is_some_and(|meta| *meta.cannot_store)
+        };
+        self.awaited_acks(nonce).into_iter().flatten().filter(cannot_store).collect()
+    }
+
     /// Results of a reachability test, and whether they are complete; none: there is no such test.
     pub fn reachability_results(&self, nonce: u32) -> Option<(BTreeMap<NodeId, PathReport>, bool)> {
         self.reachability.results(nonce)

@@ -182,10 +182,14 @@ impl World {
         let process = Some(self.host(host).process());
         let is_meant = |wait: &mut Wait| (wait.by.host, wait.by.process, wait.nonce) == (host, process, nonce);
         let Some(wait) = self.promises.waits.open.extract_if(.., is_meant).next() else { return };
+        // The wait names them as unconfirmed.
+        let node = self.node(host).filter(|_| matches!(wait.awaited, Awaited::Specs(_)));
+        let skipped = node.map(|node| node.skipped_acks(nonce)).unwrap_or_default();
         self.stop_waiting(&wait);
         self.reach(if matches!(wait.awaited, Awaited::Specs(_)) { Rare::SpecWait } else { Rare::EndpointWait });
 
-        let still = self.concerned(host, &wait.awaited);
+        let mut still = self.concerned(host, &wait.awaited);
+        still.retain(|member| !skipped.contains(&member.id));
         let stayed = wait.members.iter().filter(|then| still.iter().any(|now| now.id == then.id));
         let without =
             stayed.chain([&wait.by]).find(|member| !self.has_awaited(&wait, **member)).map(|member| member.host);

@@ -7,12 +7,12 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 
 use super::update::ReasonArgs;
-use crate::api::UpdateRequest;
+use crate::api::{MemberFilter, UpdateRequest};
 use crate::client::Client;
 use crate::complete;
 use crate::maintenance::confirm;
 use crate::maintenance::patience::{Patience, PatienceArgs};
-use crate::names::unconfirmed;
+use crate::names::{node_names, unconfirmed};
 use crate::options::wait;
 use crate::output::{Failure, Outcome};
 use crate::record::{Availability, NodeId};
@@ -85,6 +85,13 @@ impl Targets {
             match answer {
                 Ok(late) => {
                     outcome.out.push_str(&format!("{name}\n"));
+                    let (full, late) = split_off_full_disks(client, late).await;
+                    if !full.is_empty() {
+                        outcome.warnings.push(format!(
+                            "these nodes cannot write to their disks, so they have not confirmed the change of {name}: {}",
+                            node_names(client, &full).await
+                        ));
+                    }
                     outcome.failures.extend(unconfirmed(client, &name, &late).await);
                     is_known &= late.is_empty();
                     self.0.push((name, id));
@@ -94,4 +101,13 @@ impl Targets {
         }
         Ok(is_known)
     }
+}
+
+/// Nodes that cannot store, and the others. The former follow a change in memory, and a full disk is a common reason for a drain.
+async fn split_off_full_disks(client: &Client, late: Vec<NodeId>) -> (Vec<NodeId>, Vec<NodeId>) {
+    if late.is_empty() {
+        return (Vec::new(), late);
+    }
+    let members = client.members(&MemberFilter::default()).await.map(|list| list.members).unwrap_or_default();
+    late.into_iter().partition(|node| members.iter().any(|member| member.id == *node && member.cannot_store()))
 }
