@@ -300,6 +300,10 @@ impl Node {
                 acks.handle_endpoint_ack(parts, members.list(), now, sender, message);
                 PacketKind::Acks
             }
+            Section::RelayedAck(message) => {
+                acks.handle_relayed(parts, members.list(), now, sender, message);
+                PacketKind::Acks
+            }
             Section::Deltas(deltas) => {
                 parts.endpoints.handle_deltas(parts.core, members.list(), now, sender, deltas);
                 PacketKind::Endpoints

@@ -12,6 +12,7 @@ use crate::wire::certificate::{Credential, verify_signature};
 use crate::wire::endpoint_delta::Scope;
 use crate::wire::endpoint_delta::{Delta, VersionRef};
 use crate::wire::evidence::{Evidence, FailureReport, Incarnation, Signature};
+use crate::wire::relayed_ack::Question;
 use crate::wire::rpc::Liveness;
 use crate::wire::signed_meta::{Head, SignedMeta};
 
@@ -53,6 +54,11 @@ impl Signer {
         self.credential.sign(&own.alive_text(self.cluster, challenge))
     }
 
+    /// Signs that this node has what another member asks for.
+    pub(super) fn sign_ack(&self, question: &Question) -> Signature {
+        self.credential.sign(&question.signed_text(self.cluster, self.credential.certified().id))
+    }
+
     /// Signs that this node cannot reach another one.
     pub(super) fn report_failure(&self, of: Incarnation) -> FailureReport {
         let signature = self.credential.sign(&of.failure_text(self.cluster));
@@ -82,6 +88,17 @@ impl Signer {
         signature: &Signature,
     ) -> bool {
         self.is_signed_by(members, of.node, &of.alive_text(self.cluster, challenge), signature)
+    }
+
+    /// Whether a member has signed that it has what this node asks for.
+    pub(super) fn is_acked_by(
+        &self,
+        members: &MemberList,
+        id: NodeId,
+        question: &Question,
+        signature: &Signature,
+    ) -> bool {
+        self.is_signed_by(members, id, &question.signed_text(self.cluster, id), signature)
     }
 
     /// Whether a member other than the node itself has made this report.

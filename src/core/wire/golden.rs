@@ -19,6 +19,7 @@ use super::packet::tests::sample;
 use super::packet::{ProbeMessage, ProbeResult, Section, SpecAck, StateDigest, Suspicion, Writer, sections};
 use super::program_call::ProgramCall;
 use super::reachability::{Callback, PeerView, ReachabilityMessage};
+use super::relayed_ack::RelayedAck;
 use super::rpc::{Deletions, Liveness, MemberBuckets, MemberDifferences, MemberEntry, Reply, Request};
 use super::signed_meta::{Head, SignedMeta};
 use super::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash, version_hash};
@@ -218,6 +219,19 @@ fn digests_metadata_and_specs_in_datagrams() {
     let versions = vec![SpecVersion { slot: 300, timestamp: Timestamp { at: AT, signer: id(1) }, ca: 77 }];
     for (name, ack) in [("spec request", SpecAck::Request { nonce, versions }), ("spec ack", SpecAck::Ack { nonce })] {
         check_section(name, &|writer| writer.spec_ack(&ack), Section::SpecAck(ack.clone()));
+    }
+    let (ticket, signature) = (super::relayed_ack::Ticket { nonce, part: 1 }, [0x51; 64]);
+    let versions = vec![SpecVersion { slot: 300, timestamp: Timestamp { at: AT, signer: id(1) }, ca: 0 }];
+    let question =
+        super::relayed_ack::Question { ticket, challenge: 9, subject: super::relayed_ack::Subject::Specs(versions) };
+    golden("text: relayed ack", &question.signed_text(CLUSTER, id(2)));
+    for (name, message) in [
+        ("relayed ack: ask", RelayedAck::Ask { target: id(2), question: question.clone() }),
+        ("relayed ack: question", RelayedAck::Question { asker: id(1), question }),
+        ("relayed ack: answer", RelayedAck::Answer { asker: id(1), ticket, signature }),
+        ("relayed ack: confirmed", RelayedAck::Confirmed { target: id(2), ticket, signature }),
+    ] {
+        check_section(name, &|writer| writer.relayed_ack(&message), Section::RelayedAck(message.clone()));
     }
     let specs = [drain()];
     check_section(

@@ -41,6 +41,7 @@ pub mod program_call;
 pub mod protocol;
 pub mod reachability;
 pub mod readiness;
+pub mod relayed_ack;
 pub mod rpc;
 pub mod sealed_packet;
 pub mod signed_meta;

@@ -20,6 +20,7 @@ use super::codec::{self, DecodeError, SECTION_LIMIT};
 use super::endpoint_delta::{Broadcast, EndpointAck, IHave, IWant, decode_broadcasts};
 use super::evidence::{Evidence, Signature};
 use super::reachability::ReachabilityMessage;
+use super::relayed_ack::RelayedAck;
 use super::signed_meta::SignedMeta;
 use super::signed_spec::{Batch, SignedSpec, SpecVersion};
 use super::spec_broadcast::{SpecBroadcast, SpecHave};
@@ -51,7 +52,8 @@ const KIND_META_REMINDERS: u8 = 16;
 const KIND_SPEC_BROADCASTS: u8 = 17;
 const KIND_SPEC_HAVE: u8 = 18;
 const KIND_SPEC_WANT: u8 = 19;
-const KIND_LAST: u8 = KIND_SPEC_WANT;
+const KIND_RELAYED_ACK: u8 = 20;
+const KIND_LAST: u8 = KIND_RELAYED_ACK;
 
 /// A suspicion about a node. The node gets it with a probe, so that it can refute it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -229,6 +231,8 @@ pub enum Section<'a> {
     SpecHave(Vec<SpecHave>),
     /// The slot hashes of spec entries that the sender requests.
     SpecWant(Vec<u64>),
+    /// A question or an acknowledgement on its way through a third member. Since protocol 6.
+    RelayedAck(RelayedAck),
 }
 
 impl Section<'_> {
@@ -253,6 +257,7 @@ impl Section<'_> {
             Self::SpecBroadcasts(_) => KIND_SPEC_BROADCASTS,
             Self::SpecHave(_) => KIND_SPEC_HAVE,
             Self::SpecWant(_) => KIND_SPEC_WANT,
+            Self::RelayedAck(_) => KIND_RELAYED_ACK,
             Self::Unknown(kind) => *kind,
         }
     }
@@ -408,6 +413,11 @@ impl Writer {
         self.write_section(KIND_SPEC_ACK, &codec::encode(ack))
     }
 
+    /// Adds a relayed question or acknowledgement. Returns `false` if it does not fit.
+    pub fn relayed_ack(&mut self, message: &RelayedAck) -> bool {
+        self.write_section(KIND_RELAYED_ACK, &codec::encode(message))
+    }
+
     /// Adds a message of the failure detector. Returns `false` if it does not fit.
     pub fn probe(&mut self, message: &ProbeMessage) -> bool {
         self.write_section(KIND_PROBE, &codec::encode(message))
@@ -485,6 +495,8 @@ pub fn sections(mut payload: &[u8]) -> Result<Vec<Section<'_>>, DecodeError> {
             KIND_SPEC_BROADCASTS => Section::SpecBroadcasts(decode_list("spec broadcast", body)?),
             KIND_SPEC_HAVE => Section::SpecHave(decode_list("spec announcement", body)?),
             KIND_SPEC_WANT => Section::SpecWant(decode_list("spec request", body)?),
+            KIND_RELAYED_ACK => codec::decode_prefix::<RelayedAck, SECTION_LIMIT>("relayed ack", body)
+                .map_or(Section::Unknown(KIND_RELAYED_ACK), |(message, _)| Section::RelayedAck(message)),
             other => Section::Unknown(other),
         });
         payload = rest;

@@ -7,6 +7,7 @@
 //! | 3 | 0.3.0 | [`join_rpc::Request::Diagnose`](super::join_rpc::Request::Diagnose); [`join_rpc::Request::Settings`](super::join_rpc::Request::Settings); [`packet::ProbeMessage::MeasuredHeartbeat`](super::packet::ProbeMessage::MeasuredHeartbeat) |
 //! | 4 | 0.5.0 | [`join_rpc::Request::Standing`](super::join_rpc::Request::Standing); [`rpc::Request::FetchDeletions`](super::rpc::Request::FetchDeletions); [`rpc::Request::CompareMembers`](super::rpc::Request::CompareMembers); [`rpc::Reply::MemberBuckets`](super::rpc::Reply::MemberBuckets); [`packet::Section::MetaReminders`](super::packet::Section::MetaReminders); two-way [`program_call`](super::program_call) |
 //! | 5 | 0.8.0 | the sections of [`spec_broadcast`](super::spec_broadcast); [`rpc::Request::FetchSpecs`](super::rpc::Request::FetchSpecs); further requests on a connection |
+//! | 6 | 0.11.0 | [`relayed_ack`](super::relayed_ack) |
 //!
 //! Node metadata of format 3 (0.4.0) needs no protocol: earlier versions ignore its last field. Nor does the
 //! [`readiness`](super::readiness) in the reply to a sync (0.8.0).
@@ -36,13 +37,13 @@ use crate::record::Protocols;
 pub struct Protocol(pub u8);
 
 /// The first release that speaks each protocol, from protocol 1 on.
-const RELEASES: [&str; Protocol::LATEST.0 as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.5.0", "0.8.0"];
+const RELEASES: [&str; Protocol::LATEST.0 as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.5.0", "0.8.0", "0.11.0"];
 
 impl Protocol {
     /// The oldest protocol that this version speaks.
     pub const OLDEST: Self = Self(1);
     /// The latest protocol that this version speaks.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(6);
     /// All protocols that this version speaks.
     pub const SPOKEN: Protocols = Protocols { oldest: Self::OLDEST.0, latest: Self::LATEST.0 };
 

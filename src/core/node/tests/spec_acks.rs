@@ -99,3 +99,28 @@ fn awaited_deletion_is_sent_again_only_when_the_first_copy_has_had_its_time() {
     assert_eq!(copies_until(300), 0);
     assert!(copies_until(400) > 0);
 }
+
+#[test]
+fn relay_cannot_forge_the_acknowledgement_of_another_member() {
+    use crate::wire::relayed_ack::{Question, RelayedAck, Subject as Asked, Ticket};
+
+    let mut harness = Harness::new();
+    harness.receive_update(identity(3), 0, Liveness::Alive);
+    let entry = drain_entry(1);
+    harness.receive_spec(&entry);
+    let versions =
+        vec![SpecVersion { slot: entry.slot().unwrap(), timestamp: entry.entry().unwrap().timestamp, ca: 0 }];
+    let nonce = harness.node.handle_await_spec_acks(NOW, versions.clone()).unwrap();
+    let challenge = harness.node.acks.begin_relay(nonce, 7);
+
+    let ticket = Ticket { nonce, part: 0 };
+    let question = Question { ticket, challenge, subject: Asked::Specs(versions) };
+    let stale = Question { challenge: challenge + 1, ..question.clone() };
+    for (signer, signed, is_valid) in [(2, &question, false), (3, &stale, false), (3, &question, true)] {
+        let signature = credential(signer).sign(&signed.signed_text(CLUSTER, id(3)));
+        let mut writer = Writer::new(1_000);
+        writer.relayed_ack(&RelayedAck::Confirmed { target: id(3), ticket, signature });
+        harness.receive(&writer.finish());
+        assert_eq!(harness.node.acked_by(nonce).unwrap() == [id(3)], is_valid, "signed by {signer}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Acknowledgements: waits until all members have certain spec entries, or a version of an endpoint table (`--wait`).
 //!
 //! Each member is asked by datagram, in rounds, until it answers that it has them or something later. Members that are
-//! reached over TCP only are asked over TLS. A member that goes down, leaves or is removed meanwhile no longer counts,
+//! reached over TCP only are asked over TLS, and those behind a broken link through a [`relay`]. A member that goes down, leaves or is removed meanwhile no longer counts,
 //! nor does a member that is not attached to the network of the endpoints.
 //!
 //! A node acknowledges a spec entry when it is on its disk, also if the question has come earlier. Endpoints of other nodes are held in memory only, so a node
@@ -12,9 +12,12 @@
 //!
 //! Inputs: [`Acks::wait`], answers, reports of the program that applies endpoints. Output: [`Event::Acked`].
 
+mod relay;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use self::relay::Relayed;
 use super::context::{Context, RpcPurpose};
 use super::counters::PacketKind;
 use super::endpoints::Endpoints;
@@ -68,6 +71,7 @@ struct Wait {
     acked: BTreeSet<NodeId>,
     asked_up_to: Option<NodeId>,
     retry: Duration,
+    relayed: Option<Relayed>,
 }
 
 /// The question of another member about entries that are not on the disk yet.
@@ -85,6 +89,8 @@ struct Owed {
 pub(super) struct Acks {
     waits: BTreeMap<u32, Wait>,
     owed: BTreeMap<(NodeId, u32), Owed>,
+    /// The member that has last brought an acknowledgement of another one.
+    last_relay: Option<NodeId>,
 }
 
 /// Members whose answer counts.
@@ -167,7 +173,8 @@ impl Acks {
             AckSubject::Specs(_) => (Duration::ZERO, FIRST / 2),
             AckSubject::Endpoints(_) => (FIRST, FIRST),
         };
-        self.waits.insert(nonce, Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry });
+        self.waits
+            .insert(nonce, Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry, relayed: None });
         core.timers.set(now.mono + first, Alarm::Acks(nonce));
         Some(nonce)
     }
@@ -251,9 +258,10 @@ impl Acks {
         } else {
             ROUND
         };
-        for id in batch {
-            wait.ask(parts, members, id, nonce);
+        for id in &batch {
+            wait.ask(parts, members, *id, nonce);
         }
+        self.ask_through_relays(parts.core, members, nonce, &batch, pending.len());
         parts.core.timers.set(now.mono + after, Alarm::Acks(nonce));
     }
 
