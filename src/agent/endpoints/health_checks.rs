@@ -8,7 +8,7 @@
 //! - A new endpoint is unhealthy until its first check has passed. The first check runs at once. Without an interval of its own,
 //!   it is repeated quickly until then, so that a deploy does not wait for the next round.
 //! - [`CheckResults`] decides what the results write.
-//! - At most [`CONCURRENT_MAX`] checks run at the same time.
+//! - Checks take turns, so that many of them do not flood one server. One that hangs gives its turn to the next: see [`Slots`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,7 +38,10 @@ use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
 use crate::agent::protocol_task::handle::CoreHandle;
 
 /// Checks that run at the same time, at most. Each needs a descriptor.
-pub(in crate::agent) const CONCURRENT_MAX: usize = 32;
+pub(in crate::agent) const CONCURRENT_MAX: usize = 512;
+/// Checks that have begun within the last [`PROMPT`], at most.
+const PROMPT_MAX: usize = 32;
+const PROMPT: Duration = Duration::from_millis(50);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Largest value of the two thresholds.
@@ -198,9 +201,41 @@ impl fmt::Display for Check {
     }
 }
 
+/// Limits the checks that run at the same time.
+#[derive(Debug)]
+struct Slots {
+    all: Semaphore,
+    /// Checks whose last run has failed leave half of the descriptors to the others.
+    failing: Semaphore,
+    prompt: Semaphore,
+}
+
+impl Slots {
+    fn new() -> Self {
+        Self {
+            all: Semaphore::new(CONCURRENT_MAX),
+            failing: Semaphore::new(CONCURRENT_MAX / 2),
+            prompt: Semaphore::new(PROMPT_MAX),
+        }
+    }
+
+    async fn run<T>(&self, check: impl Future<Output = T>, has_failed: bool) -> T {
+        // No semaphore is ever closed.
+        let _failing = if has_failed { self.failing.acquire().await.ok() } else { None };
+        let _descriptor = self.all.acquire().await;
+        let turn = self.prompt.acquire().await;
+        let mut check = pin!(check);
+        if let Ok(result) = timeout(PROMPT, check.as_mut()).await {
+            return result;
+        }
+        drop(turn);
+        check.await
+    }
+}
+
 /// Starts and stops checks as this node's endpoints change.
 pub(super) async fn follow(core: &CoreHandle, mut updates: Updates) -> Result<(), Stopped> {
-    let slots = Arc::new(Semaphore::new(CONCURRENT_MAX));
+    let slots = Arc::new(Slots::new());
     // Dropping the set ends all checks.
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<OwnEndpoint, (Check, AbortHandle)> = BTreeMap::new();
@@ -231,21 +266,15 @@ pub(super) async fn follow(core: &CoreHandle, mut updates: Updates) -> Result<()
 }
 
 /// Runs one check for ever, and writes the health of its endpoint.
-async fn repeat(
-    core: CoreHandle,
-    (network, id): OwnEndpoint,
-    check: Check,
-    mut is_starting: bool,
-    slots: Arc<Semaphore>,
-) {
+async fn repeat(core: CoreHandle, (network, id): OwnEndpoint, check: Check, mut is_starting: bool, slots: Arc<Slots>) {
     let mut results = CheckResults::new(network, id, Streak::new(check.fall, check.rise));
     // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
     let mut logged = None;
+    let mut has_failed = false;
     let began = Instant::now();
     loop {
-        let Ok(slot) = slots.acquire().await else { return };
-        let result = check.run().await;
-        drop(slot);
+        let result = slots.run(check.run(), has_failed).await;
+        has_failed = result.is_err();
         is_starting &= result.is_err() && began.elapsed() < STARTING_MAX;
         if let Some(write) = results.add(core.clock.now().mono, result.clone().map_err(shorten)) {
             match core.write(write).await {
@@ -271,6 +300,19 @@ async fn repeat(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn check_runs_beside_many_that_hang() {
+        let slots = Arc::new(Slots::new());
+        let mut hanging = JoinSet::new();
+        // The first ones have just begun to hang, and the others do so again and again.
+        for n in 0..2 * CONCURRENT_MAX {
+            let slots = Arc::clone(&slots);
+            hanging.spawn(async move { slots.run(std::future::pending::<()>(), n >= 3 * PROMPT_MAX).await });
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(timeout(Duration::from_secs(180), slots.run(async { 7 }, false)).await, Ok(7));
+    }
 
     fn check(labels: &[(&str, &str)]) -> Result<Option<Check>, String> {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
