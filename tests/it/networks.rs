@@ -762,3 +762,18 @@ async fn managers_call_programs_on_all_nodes_and_workers_only_their_own() {
         refusal(0, "two", "plain").await.contains("no endpoint \"plain\" of this node has the label gossipd.socket")
     );
 }
+
+#[test]
+fn request_with_too_many_endpoints_is_refused_before_its_end_is_read() {
+    let node = Node::started("one");
+    node.init();
+    // The mistake at the end would be the error if the whole list were read first.
+    let list = format!("[{}7]", "{},".repeat(16_385));
+    for response in [
+        node.post("/v1/networks/host/endpoints", &format!(r#"{{"set":{list}}}"#)),
+        node.put("/v1/networks/host/endpoints", &format!(r#"{{"endpoints":{list}}}"#)),
+        node.post("/v1/lease", &format!(r#"{{"network":"host","endpoints":{list}}}"#)),
+    ] {
+        assert!(response.status == 400 && response.body.contains("at most 16384 are allowed"), "{response:?}");
+    }
+}

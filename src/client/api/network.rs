@@ -9,9 +9,11 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
+use gossipd_core::record::network::NODE_RECORDS_MAX;
 use gossipd_core::reserved::{MARK_LABEL, NOTE_LABEL};
 use gossipd_core::traffic::{Announced, Observed, Offer};
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 #[cfg(feature = "schema")]
 use super::schema;
@@ -402,12 +404,41 @@ pub struct EndpointFilter {
     pub last_resort: bool,
 }
 
+/// Stops at the first endpoint beyond the limit of a node. An endpoint takes a hundred times the memory of its shortest JSON.
+fn limited<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<EndpointSpec>, D::Error> {
+    struct Limited;
+
+    impl<'de> Visitor<'de> for Limited {
+        type Value = Vec<EndpointSpec>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+            let mut endpoints = Vec::new();
+            while let Some(endpoint) = items.next_element()? {
+                if endpoints.len() == NODE_RECORDS_MAX {
+                    return Err(serde::de::Error::custom(format!(
+                        "too many endpoints: at most {NODE_RECORDS_MAX} are allowed on a node"
+                    )));
+                }
+                endpoints.push(endpoint);
+            }
+            Ok(endpoints)
+        }
+    }
+
+    deserializer.deserialize_seq(Limited)
+}
+
 /// Body of `POST /v1/networks/{reference}/endpoints`: writes and removes endpoints of this node, atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct EndpointsRequest {
     /// Endpoints to create or replace.
+    #[serde(deserialize_with = "limited")]
     pub set: Vec<EndpointSpec>,
     /// Ids of endpoints to remove.
     pub remove: Vec<EndpointId>,
@@ -423,6 +454,7 @@ pub struct EndpointsRequest {
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 pub struct ReplaceRequest {
     /// The new endpoints. All others of this node in the network are removed.
+    #[serde(deserialize_with = "limited")]
     pub endpoints: Vec<EndpointSpec>,
     /// Wait until all nodes attached to the network have the change, at most this long ("30s").
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -515,6 +547,7 @@ pub struct LeaseRequest {
     /// Network, by id or name.
     pub network: String,
     /// The endpoints.
+    #[serde(deserialize_with = "limited")]
     pub endpoints: Vec<EndpointSpec>,
     /// Grace period between the end of the connection and the removal, so that a restarted program can renew the lease.
     /// Default: "10s".

@@ -35,6 +35,8 @@ pub const ALIAS_BYTES_MAX: usize = 253;
 pub const ALIASES_MAX: usize = 64;
 /// Addresses of an endpoint, at most.
 pub const ADDRESSES_MAX: usize = 8;
+/// Endpoints and attachments of one node, at most.
+pub const NODE_RECORDS_MAX: usize = 16_384;
 /// Published ports of an endpoint, at most.
 pub const PORTS_MAX: usize = 256;
 /// Labels of an endpoint, at most.

@@ -40,7 +40,7 @@ pub const BODY_BYTES_MAX: usize = ENDPOINT_BYTES_MAX + 4 * 1024;
 /// Generations of an owner in a version history. A node whose version is from an older generation gets a snapshot.
 pub const GENERATIONS_MAX: usize = 8;
 /// Changes in one delta, at most. It equals the limit for all records of one owner.
-pub const CHANGES_MAX: usize = 16_384;
+pub const CHANGES_MAX: usize = crate::record::network::NODE_RECORDS_MAX;
 /// Buckets of a scope in a digest comparison, at most.
 pub const BUCKETS_MAX: usize = 256;
 /// Scopes in one message, at most: all networks that a node may be attached to, and the attachments.
