@@ -30,13 +30,17 @@ pub(crate) enum Listens {
 
 /// Looks at the TCP ports of an endpoint of this node. It skips addresses of other machines, and endpoints that a label exempts.
 pub(crate) async fn probe(endpoint: &Endpoint) -> Listens {
+    probe_among(&TcpListeners::read().unwrap_or_default(), endpoint).await
+}
+
+/// The same with sockets that were read before: the kernel takes 10 ms for that.
+pub(crate) async fn probe_among(listeners: &TcpListeners, endpoint: &Endpoint) -> Listens {
     let mut found = Listens::AsRegistered;
     let Some(service) = &endpoint.service else { return found };
     if endpoint.labels.get(MONITOR_LABEL).is_some_and(|value| value == "false") {
         return found;
     }
 
-    let listeners = TcpListeners::read().unwrap_or_default();
     let own = endpoint.cidrs().map(|cidr| cidr.addr).filter(|ip| UdpSocket::bind((*ip, 0)).is_ok());
     for ip in own.collect::<Vec<_>>() {
         for port in endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp) {
