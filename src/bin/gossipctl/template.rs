@@ -12,6 +12,7 @@ mod rule_tests;
 mod slips;
 mod substitutes;
 
+use std::io;
 use std::path::Path;
 
 use gossipd_core::reserved::TAGS_LABEL;
@@ -35,6 +36,9 @@ const BUILT_IN: [(&str, &str); 4] = [
     ("haproxy", include_str!("templates/haproxy.j2")),
     ("prometheus", include_str!("templates/prometheus.j2")),
 ];
+
+/// The largest output. A million endpoints in the file for nginx take half of it.
+const OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// A parsed template.
 pub(crate) struct Template {
@@ -109,8 +113,36 @@ impl Template {
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
         let adapted = context.adapted_to(&self.selectors);
         let variables = slips::with_records(Value::from(Serde(adapted.as_ref().unwrap_or(context))));
-        let template = self.environment.get_template(&self.name);
-        template.and_then(|template| template.render(variables)).map_err(|error| invalid(&error))
+        let template = self.environment.get_template(&self.name).map_err(|error| invalid(&error))?;
+        let mut output = Limited(Vec::new());
+        match template.render_captured_to(variables, &mut output) {
+            Ok(_) => Ok(String::from_utf8_lossy(&output.0).into_owned()),
+            Err(error) if error.kind() == minijinja::ErrorKind::WriteFailure => {
+                let limit = OUTPUT_BYTES_MAX >> 20;
+                let message = format!(
+                    "template: the output of {} exceeds {limit} MiB; look for a loop that repeats too often",
+                    self.name
+                );
+                Err(Failure::new(Exit::Usage, message))
+            }
+            Err(error) => Err(invalid(&error)),
+        }
+    }
+}
+
+/// Output of up to [`OUTPUT_BYTES_MAX`].
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -150,6 +182,14 @@ mod tests {
 
     fn built_in(name: &str, wanted: &[&str]) -> String {
         Template::load(name).unwrap().render(&context(wanted)).unwrap()
+    }
+
+    #[test]
+    fn endless_output_is_an_error_that_names_the_limit() {
+        let text =
+            r#"{% for a in range(100000) %}{% for b in range(100000) %}{{ "x" * 100000 }}{% endfor %}{% endfor %}"#;
+        let failure = Template::parse("t.j2", text).unwrap().render(&context(&[])).unwrap_err();
+        assert!(failure.message.contains("t.j2 exceeds 64 MiB"), "{}", failure.message);
     }
 
     #[test]

@@ -20,13 +20,13 @@ use crate::record::{NodeId, Status};
 const OWN_NAMES: [&str; 7] =
     ["localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback", "ip6-localnet", "broadcasthost"];
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct Context {
     pub(crate) services: Vec<ServiceView>,
     pub(crate) nodes: Vec<NodeView>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct ServiceView {
     pub(crate) name: String,
     /// The name for nginx and HAProxy: valid, and unique whatever the case.
@@ -40,7 +40,7 @@ pub(crate) struct ServiceView {
 }
 
 /// An address and port that can take traffic.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct EndpointView {
     address: IpAddr,
     port: u16,
@@ -104,7 +104,7 @@ impl EndpointView {
     }
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct NodeView {
     ip: IpAddr,
     /// Whether other machines may take this node's address for its host name.
@@ -122,13 +122,23 @@ pub(crate) struct NodeView {
 #[serde(transparent)]
 pub(super) struct Labels(Value);
 
+impl PartialEq for Labels {
+    fn eq(&self, other: &Self) -> bool {
+        self.map() == other.map()
+    }
+}
+
 impl Labels {
+    fn map(&self) -> Option<&BTreeMap<String, String>> {
+        self.0.downcast_object_ref()
+    }
+
     fn of(map: &BTreeMap<String, String>) -> Self {
         Self(Value::from_object(map.clone()))
     }
 
     fn named_by<'a>(&'a self, selectors: &'a Selectors) -> impl Iterator<Item = (&'a String, &'a String)> {
-        let all = self.0.downcast_object_ref::<BTreeMap<String, String>>().into_iter().flatten();
+        let all = self.map().into_iter().flatten();
         all.filter(|(key, value)| selectors.names_label(key, value))
     }
 
@@ -414,7 +424,8 @@ impl Context {
     /// endpoints may be gone.
     pub(crate) fn without_new(&self, former: &Self, returned: &BTreeSet<Listed>) -> Self {
         let services = self.services.iter().filter_map(|service| {
-            let known = former.services.iter().find(|known| known.name == service.name)?;
+            let known =
+                former.services.get(former.services.binary_search_by(|known| known.name.cmp(&service.name)).ok()?)?;
             let both = |known: &[EndpointView], present: &[EndpointView]| {
                 let known: BTreeMap<_, _> = known.iter().map(|view| (view.key(), view)).collect();
                 let kept = present.iter().filter_map(|view| match known.get(&view.key()) {

@@ -173,8 +173,8 @@ impl Cluster {
             Some(domain) => domain,
             None => client.self_info().await?.dns_domain.unwrap_or_else(|| DNS_DOMAIN_DEFAULT.to_owned()),
         };
-        let context =
-            Context::select(self.members.iter(), self.networks.endpoints(), wanted, &domain, template.last_resort());
+        let endpoints = self.networks.endpoints().take_while(|_| template.has_services());
+        let context = Context::select(self.members.iter(), endpoints, wanted, &domain, template.last_resort());
         self.domain = Some(domain);
         Ok(if template.reads_targets() { context.with_targets(self.networks.endpoints()) } else { context })
     }
@@ -307,19 +307,30 @@ async fn follow(
         // If the daemon does not answer, the stream brings its state when it is back.
         let Ok(context) = cluster.context(client, template, wanted).await else { continue };
         let Some(context) = cluster.writable(context, &job, shown.context.as_ref(), wanted) else { continue };
-        let Some(text) = job.rendered(template.render(&context)) else { continue };
         let former = shown.context.as_ref().unwrap_or(&context);
-        let mut returned = returns.follow(former, &context, Instant::now());
-        returned.extend(resting.take_returned(former, &context));
-        resting.note(&cluster.members, &cluster.networks, Instant::now());
-        // A template may need the new endpoints. Then they do not wait.
-        let without_new = template.render(&context.without_new(former, &returned)).ok();
-        let has_additions = without_new.as_ref() != Some(&text);
-        is_waiting = has_additions
-            && without_new.as_ref() == Some(&shown.text)
-            && job.has_command()
-            && !job.is_due()
-            && Instant::now() < shown.next_addition;
+        let is_same = shown.context.is_some() && *former == context;
+        let text = if is_same { Ok(shown.text.clone()) } else { template.render(&context) };
+        let Some(text) = job.rendered(text) else { continue };
+
+        let mut has_additions = false;
+        if job.has_command() {
+            let mut returned = returns.follow(former, &context, Instant::now());
+            returned.extend(resting.take_returned(former, &context));
+            if template.has_services() {
+                resting.note(&cluster.members, &cluster.networks, Instant::now());
+            }
+            // A template may need the new endpoints. Then they do not wait.
+            let without_new = match context.without_new(former, &returned) {
+                rest if rest == context => Some(text.clone()),
+                rest if rest == *former => Some(shown.text.clone()),
+                rest => template.render(&rest).ok(),
+            };
+            has_additions = without_new.as_ref() != Some(&text);
+            is_waiting = has_additions
+                && without_new.as_ref() == Some(&shown.text)
+                && !job.is_due()
+                && Instant::now() < shown.next_addition;
+        }
         if is_waiting {
             continue;
         }
