@@ -12,13 +12,17 @@ use gossipd::client::{Client, ClientError};
 use gossipd::record::NodeId;
 use gossipd_core::reserved::{AgentRequest, WORKER};
 use tokio::io::AsyncReadExt as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::host::Pending;
 use crate::model::protocol::{NETWORK, line};
 
 /// Locked by the program that writes documents.
 const LOCK: &str = "/run/gossipd-services.lock";
+/// The writers of this program queue here, so only another program has to be polled for.
+static WRITERS: Mutex<()> = Mutex::const_new(());
+const BUSY: &str = "this machine is still busy with earlier changes: try again";
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const SETTINGS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -126,20 +130,24 @@ impl Daemon for Client {
     }
 
     fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>> {
-        Box::pin(async { Ok(Box::new(lock().await?) as Held<'_>) })
+        Box::pin(async {
+            let end = Instant::now() + LOCK_TIMEOUT;
+            let in_turn = timeout_at(end, WRITERS.lock()).await.context(BUSY)?;
+            // The file is released first.
+            Ok(Box::new((lock_file(end).await?, in_turn)) as Held<'_>)
+        })
     }
 }
 
 /// Users that may not create the file find that of the agent. Without one, no agent runs here.
-async fn lock() -> Result<Option<File>> {
+async fn lock_file(end: Instant) -> Result<Option<File>> {
     let opened = File::open(LOCK).or_else(|_| File::create(LOCK));
     let Ok(file) = opened else { return Ok(None) };
-    let end = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(Some(file)),
             Err(TryLockError::WouldBlock) if Instant::now() < end => sleep(LOCK_INTERVAL).await,
-            Err(TryLockError::WouldBlock) => bail!("this machine is still busy with earlier changes: try again"),
+            Err(TryLockError::WouldBlock) => bail!(BUSY),
             Err(error) => return Err(error).with_context(|| format!("cannot lock {LOCK}")),
         }
     }

@@ -522,10 +522,16 @@ impl<T: Spec> Documents<T> {
     /// # Errors
     /// This node is no manager.
     pub(crate) async fn remove(&self, writer: &Writer<'_>, name: &str) -> Result<()> {
+        writer.delete(self.removal(name)).await
+    }
+
+    /// The deletions that remove a document: its head, and then its pieces.
+    pub(crate) fn removal(&self, name: &str) -> Vec<RegisterChange> {
+        let deletion =
+            |key: &str| RegisterChange { name: format!("{}{key}", self.prefix), ..RegisterChange::default() };
         // Another manager may just have given the name to a new document.
-        let lost = self.registers.get(name).filter(|_| self.is_lost(name)).map(|entry| entry.version);
-        writer.commit(&format!("{}{name}", self.prefix), None, lost).await?;
-        writer.set_all(self.pieces(name).map(|key| (format!("{}{key}", self.prefix), None)).collect()).await
+        let if_version = self.registers.get(name).filter(|_| self.is_lost(name)).map(|entry| entry.version);
+        [RegisterChange { if_version, ..deletion(name) }].into_iter().chain(self.pieces(name).map(deletion)).collect()
     }
 }
 

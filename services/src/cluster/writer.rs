@@ -1,8 +1,9 @@
 //! The one writer of a machine. Checks against the tables and the write that follows are one step while it is held.
 
+use std::sync::{Mutex, PoisonError};
+
 use anyhow::Result;
-use futures_util::future::join_all;
-use gossipd::api::{RegisterChange, RegisterRequest, RegistersRequest};
+use gossipd::api::{REGISTERS_AT_ONCE_MAX, RegisterChange, RegisterRequest, RegistersRequest};
 use gossipd::client::ClientError;
 use gossipd::record::{NodeId, Role, Status};
 
@@ -13,27 +14,27 @@ use super::daemon::{Daemon, Held};
 const WAIT: &str = "5s";
 /// So many managers never give two specs one version.
 const TURNS: u64 = 8;
-/// Writes that are under way together, at most.
-const AT_ONCE: usize = 8;
 
 pub(crate) struct Writer<'a> {
     pub(crate) daemon: &'a dyn Daemon,
     pub(crate) me: NodeId,
     /// The place of this node among the managers.
     turn: u64,
-    _held: Held<'a>,
+    held: Mutex<Option<Held<'a>>>,
 }
 
 impl<'a> Writer<'a> {
-    /// Waits until no other request or program of this machine writes documents.
-    ///
-    /// # Errors
-    /// Earlier writes take too long.
-    pub(crate) async fn lock(daemon: &'a dyn Daemon, me: NodeId, tables: &Tables) -> Result<Self> {
+    /// `held` is from [`Daemon::lock_documents`].
+    pub(crate) fn new(daemon: &'a dyn Daemon, held: Held<'a>, me: NodeId, tables: &Tables) -> Self {
         let managers =
             tables.members.iter().filter(|member| member.role == Some(Role::Manager) && member.status != Status::Left);
         let turn = managers.filter(|manager| manager.id < me).count() as u64 % TURNS;
-        Ok(Self { daemon, me, turn, _held: daemon.lock_documents().await? })
+        Self { daemon, me, turn, held: Mutex::new(Some(held)) }
+    }
+
+    /// Lets the next writer begin. The last write of this one is in force on this node.
+    pub(crate) fn release(&self) {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
     /// The first version from this one on that no other manager chooses. Tasks tell by its version which spec they run.
@@ -46,26 +47,16 @@ impl<'a> Writer<'a> {
         Ok(self.daemon.write_register(name, RegisterRequest { value, ..RegisterRequest::default() }).await?)
     }
 
-    /// Writes or deletes registers, several at a time: gossipd stores them together.
-    pub(super) async fn set_all(&self, registers: Vec<(String, Option<String>)>) -> Result<()> {
-        for some in registers.chunks(AT_ONCE) {
-            // No write is left under way after an error: the next writer may fill the same pieces.
-            for written in join_all(some.iter().map(|(name, value)| self.set(name, value.clone()))).await {
-                written?;
-            }
-        }
-        Ok(())
-    }
-
     /// Writes all registers or none, with the same version. Waits for the other nodes.
     pub(super) async fn commit_together(&self, registers: Vec<RegisterChange>) -> Result<(), ClientError> {
         self.daemon.write_registers(RegistersRequest { registers, wait: Some(WAIT.to_owned()) }).await
     }
 
-    /// Writes or deletes a head. Waits for the other nodes.
-    pub(super) async fn commit(&self, name: &str, value: Option<String>, if_version: Option<u64>) -> Result<()> {
-        let request = RegisterRequest { value, if_version, wait: Some(WAIT.to_owned()), reason: None };
-        self.daemon.write_register(name, request).await?;
+    /// Deletes registers, in one write to the disk unless they are many. Heads come first.
+    pub(crate) async fn delete(&self, registers: Vec<RegisterChange>) -> Result<()> {
+        for some in registers.chunks(REGISTERS_AT_ONCE_MAX) {
+            self.commit_together(some.to_vec()).await?;
+        }
         Ok(())
     }
 }

@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use gossipd::client::Standing;
 use serde_json::json;
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
@@ -122,7 +123,9 @@ async fn serve_request(
             Err(refusal) => client.refuse(refusal).await,
         };
     }
-    if routes::is_write(&request) && new_group::may_wait(&api.client).await {
+    // Tables that are current show that this node has joined.
+    let is_current = api.tables.snapshot().standing() == Standing::Current;
+    if routes::is_write(&request) && !is_current && new_group::may_wait(&api.client).await {
         let waited = tokio::select! {
             waited = new_group::wait(&api.client) => waited,
             () = client.input_ended() => return Ok(()),

@@ -196,10 +196,13 @@ impl Writes {
 
     /// Deletes the login of a service, if it has one.
     pub(super) async fn remove_login(&self, writer: &Writer<'_>, service: &str) -> Result<(), Refused> {
-        let (name, secrets) = (login_name(service), self.tables.snapshot().secrets.clone());
-        if secrets.has_name(&name) {
-            secrets.remove(writer, &name).await?;
-        }
-        Ok(())
+        Ok(writer.delete(self.login_removal(service)).await?)
+    }
+
+    /// The deletions that remove the login of a service, if it has one.
+    pub(super) fn login_removal(&self, service: &str) -> Vec<gossipd::api::RegisterChange> {
+        let name = login_name(service);
+        let tables = self.tables.snapshot();
+        if tables.secrets.has_name(&name) { tables.secrets.removal(&name) } else { Vec::new() }
     }
 }

@@ -22,23 +22,29 @@ mod repairs;
 pub(crate) mod services;
 mod twins;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd::api::SelfInfo;
 use gossipd::record::Role;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::refusal::{Cause, Refused};
-use crate::cluster::SharedTables;
 use crate::cluster::daemon::Daemon;
 use crate::cluster::documents::Documents;
 use crate::cluster::writer::Writer;
+use crate::cluster::{SharedTables, Tables};
 use crate::model::document::{Document, Spec, version_index};
 use crate::model::net::Pool;
 
 /// How long a request waits until the tables are up to date.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a write that gossipd has accepted may take to show in the tables, before gossipd is asked for its revision.
+const LISTED_TIMEOUT: Duration = Duration::from_millis(100);
+/// Writes that wait for the other nodes, at most. gossipd has room for 64 waits, and tasks need some.
+const UNCONFIRMED_MAX: usize = 16;
 /// Pause between two tries to open the event stream.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
@@ -51,6 +57,8 @@ pub(crate) struct Writes {
     pub(crate) tables: SharedTables,
     /// Where the virtual addresses of new services come from.
     pub(crate) vip_pool: Pool,
+    /// See [`UNCONFIRMED_MAX`].
+    pub(crate) unconfirmed: Arc<Semaphore>,
 }
 
 /// What people see of a service, config or network whose register this version cannot read.
@@ -82,8 +90,8 @@ pub(crate) fn check_index(read: Option<u64>, index: u64) -> Result<(), Refused> 
 }
 
 impl Writes {
-    pub(crate) const fn new(daemon: Arc<dyn Daemon>, tables: SharedTables) -> Self {
-        Self { daemon, tables, vip_pool: Pool::VIRTUAL }
+    pub(crate) fn new(daemon: Arc<dyn Daemon>, tables: SharedTables) -> Self {
+        Self { daemon, tables, vip_pool: Pool::VIRTUAL, unconfirmed: Arc::new(Semaphore::new(UNCONFIRMED_MAX)) }
     }
 
     /// This node, which has to be in a cluster.
@@ -108,10 +116,42 @@ impl Writes {
 
     /// The right to write on this node, which has to be a manager. The tables have all earlier writes through it.
     pub(crate) async fn writer(&self) -> Result<Writer<'_>, Refused> {
+        let held = self.daemon.lock_documents().await?;
         let me = self.manager().await?.id;
-        let writer = Writer::lock(&*self.daemon, me, &self.tables.snapshot()).await?;
-        self.manager().await?;
-        Ok(writer)
+        Ok(Writer::new(&*self.daemon, held, me, &self.tables.snapshot()))
+    }
+
+    /// Runs the last write of a writer, which also waits for the other nodes. The next writer begins as soon as `is_listed` holds, so a
+    /// slow node delays each request once, and not once for each request before it. Returns when the tables have the write.
+    async fn finish(
+        &self,
+        writer: &Writer<'_>,
+        write: impl Future<Output = anyhow::Result<()>>,
+        is_listed: impl Fn(&Tables) -> bool,
+    ) -> Result<anyhow::Result<()>, Refused> {
+        // The semaphore is never closed.
+        let _place = self.unconfirmed.acquire().await;
+        let mut changes = self.tables.changes();
+        // The sender lives as long as the tables.
+        let mut listed = pin!(async { drop(changes.wait_for(|tables| is_listed(tables)).await) });
+        let mut write = pin!(write);
+        let written = tokio::select! {
+            biased;
+            written = &mut write => written,
+            () = &mut listed => {
+                writer.release();
+                let written = write.await;
+                if written.is_err() {
+                    self.manager().await?;
+                }
+                return Ok(written);
+            }
+        };
+        // The write of another manager may have replaced it at once.
+        if written.is_err() || timeout(LISTED_TIMEOUT, listed).await.is_err() {
+            self.manager().await?;
+        }
+        Ok(written)
     }
 
     /// Waits until the tables have all that gossipd knew at a revision: an answer from them would miss a change that was just accepted, or

@@ -1,8 +1,9 @@
-//! The writes of services. Each one holds the [`Writer`] from its [checks](super::checks) to its last register.
+//! The writes of services. Each one holds the [`Writer`] from its [checks](super::checks) until this node has its last register.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use gossipd::api::REGISTERS_AT_ONCE_MAX;
 use gossipd::client::ClientError;
 use serde_json::Value;
 
@@ -83,8 +84,8 @@ impl Writes {
         }
         loop {
             let address = free.next();
-            let written = draft.write(&writer, address.map(|address| virtual_addresses::claim(address, &id))).await;
-            self.manager().await?;
+            let write = draft.write(&writer, address.map(|address| virtual_addresses::claim(address, &id)));
+            let written = self.finish(&writer, write, |tables| tables.services.with_id(&id).is_some()).await?;
             let Err(error) = written else { break };
             let (exists, is_taken) = {
                 let tables = self.tables.snapshot();
@@ -155,17 +156,20 @@ impl Writes {
 
     pub(crate) async fn remove(&self, reference: &str) -> Result<(), Refused> {
         let writer = self.service_writer().await?;
-        let (documents, id, name) = {
+        let (name, mut deletions, id) = {
             let all = &self.tables.snapshot().services;
             let name =
                 all.name(reference).ok_or_else(|| Cause::Missing.refuse(format!("service {reference} not found")))?;
-            (all.only(&name), all.find(&name).map(|document| document.id.clone()), name)
+            let (deletions, id) = (all.removal(&name), all.find(&name).map(|document| document.id.clone()));
+            (name, deletions, id)
         };
-        documents.remove(&writer, &name).await?;
-        if let Some(id) = id {
-            self.remove_login(&writer, &id).await?;
+        deletions.extend(id.iter().flat_map(|id| self.login_removal(id)));
+
+        // A further request could delete the pieces of the next service with this name.
+        if deletions.len() > REGISTERS_AT_ONCE_MAX {
+            return Ok(writer.delete(deletions).await?);
         }
-        Ok(())
+        Ok(self.finish(&writer, writer.delete(deletions), |tables| !tables.services.has_name(&name)).await??)
     }
 
     async fn replace(
@@ -226,8 +230,9 @@ impl Writes {
         change: Change,
     ) -> Result<(), Refused> {
         let documents = self.tables.snapshot().services.only(name);
-        documents.write(writer, (name, id), content, change).await?;
-        self.manager().await.map(drop)
+        let (_, replaced) = content;
+        let is_listed = |tables: &Tables| tables.services.with_id(id).is_some_and(|service| service.index != replaced);
+        Ok(self.finish(writer, documents.write(writer, (name, id), content, change), is_listed).await??)
     }
 
     /// Gives a service its virtual address, unless it has one. Also if it does not use any: all agents repair a separated

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::FutureExt as _;
-use gossipd::api::RegisterRequest;
+use gossipd::api::{REGISTERS_AT_ONCE_MAX, RegisterChange, RegistersRequest};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -411,14 +411,19 @@ impl Steps {
         });
     }
 
-    /// Writes registers, one after the other.
+    /// Writes registers, many in one write to the disk.
     pub(super) fn write_registers(&self, registers: Vec<(String, Option<String>)>) {
         let daemon = Arc::clone(&self.access.daemon);
+        // A request names each register once.
+        let registers: std::collections::BTreeMap<_, _> = registers.into_iter().collect();
+        let change = |(name, value)| RegisterChange { name, value, ..RegisterChange::default() };
+        let changes: Vec<_> = registers.into_iter().map(change).collect();
         self.spawn(async move {
-            for (name, value) in registers {
-                let request = RegisterRequest { value, ..RegisterRequest::default() };
-                if let Err(error) = daemon.write_register(&name, request).await {
-                    tracing::warn!("{name}: {error:#}");
+            for some in changes.chunks(REGISTERS_AT_ONCE_MAX) {
+                if let Err(error) =
+                    daemon.write_registers(RegistersRequest { registers: some.to_vec(), wait: None }).await
+                {
+                    tracing::warn!("{} registers are written later: {error:#}", some.len());
                 }
             }
             None
