@@ -427,6 +427,11 @@ impl<T: Spec> Documents<T> {
         self.with_id(reference).or_else(|| self.documents.get(reference)).or_else(merged).or_else(by_start)
     }
 
+    /// The document with exactly this name.
+    pub(crate) fn named(&self, name: &str) -> Option<&Arc<Document<T>>> {
+        self.documents.get(name)
+    }
+
     /// The document with exactly this id.
     pub(crate) fn with_id(&self, id: &str) -> Option<&Arc<Document<T>>> {
         self.by_id.get(id)

@@ -6,7 +6,7 @@
 //! | [`documents`] | the specs of services, networks, configs and secrets, in gossipd's registers |
 //! | [`virtual_addresses`], [`completions`], [`pasts`] | in registers, too: one address for each service; what jobs have done; what else has happened |
 //! | [`tasks`] | the tasks of all nodes, from their endpoints |
-//! | [`index`], [`stamps`] | groups of endpoints; what has changed when |
+//! | [`index`], [`stamps`], [`spec_changes`] | groups of endpoints; what has changed when |
 //! | [`folders`] | which local folders a singleton stays with |
 //! | [`former`] | the previous spec of a service whose update has not ended |
 //! | [`kept_networks`] | the networks that old tasks keep |
@@ -30,6 +30,7 @@ pub(crate) mod ports;
 mod recovery;
 pub(crate) mod report;
 mod singletons;
+mod spec_changes;
 pub(crate) mod stamps;
 mod tasks;
 pub(crate) mod view;
@@ -55,6 +56,7 @@ use self::documents::Documents;
 use self::index::{Group, Index};
 use self::pasts::Pasts;
 use self::recovery::Recovery;
+use self::spec_changes::SpecChanges;
 use self::stamps::{Stamp, Stamps};
 use self::tasks::ListedTasks;
 pub(crate) use self::tasks::{ListedTask, NetworksInUse, TaskAddress};
@@ -107,6 +109,7 @@ pub(crate) struct Tables {
     /// See [`Tables::attached`]. Empty after a change of their endpoints.
     attached: OnceLock<Arc<[Attached]>>,
     pub(crate) stamps: Stamps,
+    spec_changes: SpecChanges,
     /// The event stream is interrupted, since this node is in no cluster, or gossipd does not answer.
     is_interrupted: bool,
 }
@@ -136,12 +139,14 @@ impl Tables {
             tasks: ListedTasks::default(),
             attached: OnceLock::new(),
             stamps: Stamps::default(),
+            spec_changes: SpecChanges::default(),
             is_interrupted: false,
         }
     }
 
     fn apply(&mut self, update: &Update) {
         self.stamps.apply(update);
+        let concerned_before = self.concerned_by(update);
         let attached = self.index.changed(&Group::Attached);
         self.index.apply(update, &self.network, self.stamps.latest);
         self.members.apply(update);
@@ -163,6 +168,9 @@ impl Tables {
         let has_tasks = |service: &Arc<Document>| self.tasks.services().contains_key(&service.id);
         removed.retain(|service| has_tasks(service) && !self.services.exists(&service.id, &service.name));
         self.removed_services = removed;
+        for concerned in concerned_before.into_iter().chain(self.concerned_by(update)) {
+            self.note_concerned(concerned);
+        }
 
         self.is_interrupted = false;
     }
@@ -208,21 +216,29 @@ impl Tables {
 
     /// Changes with the members, the registers and the endpoints of this node, but not with each task of another node.
     pub(crate) fn stamps_here(&self) -> (Stamp, Option<Stamp>) {
-        (self.stamps.all_services, self.own_stamp())
+        (self.stamps.all_services.max(self.stamps.registers), self.own_stamp())
     }
 
     /// Whether the status of a service may be another than at an earlier look, apart from the time that has passed.
     pub(crate) fn has_changed(&self, service: &str, since: Stamp) -> bool {
         self.stamps.all_services > since
+            || self.spec_changes.last.get(service).is_some_and(|changed| *changed > since)
             || self.tasks.services().get(service).is_some_and(|tasks| tasks.changed > since)
     }
 
     /// The services for which [`Self::has_changed`] holds.
     pub(crate) fn changed_services(&self, since: Stamp) -> Vec<&Arc<Document>> {
-        match self.tasks.changed_since(since).filter(|_| self.stamps.all_services <= since) {
-            Some(ids) => ids.into_iter().filter_map(|id| self.services.with_id(id)).collect(),
+        match self.tasks.changed_since(since).zip(self.changed_specs(since)) {
+            Some((of_tasks, of_specs)) => {
+                of_tasks.union(&of_specs).filter_map(|id| self.services.with_id(id)).collect()
+            }
             None => self.services.all().filter(|service| self.has_changed(&service.id, since)).collect(),
         }
+    }
+
+    /// The ids of the services that were created, changed or removed after a look. None: any service may be concerned.
+    pub(crate) fn changed_specs(&self, since: Stamp) -> Option<BTreeSet<&String>> {
+        self.spec_changes.recent.since(since).filter(|_| self.stamps.all_services <= since)
     }
 
     /// The running containers of all nodes that users have started in overlay networks.

@@ -40,9 +40,8 @@ impl Stamps {
         let Update::Change(change) = update else { return self.touch_all() };
         let latest = Stamp(self.latest.0 + 1);
         match &change.values {
-            Values::Specs { .. } => {
-                *self = Self { latest, registers: latest, all_services: latest, mesh: latest, ..*self }
-            }
+            // `Tables::apply` knows which services it concerns.
+            Values::Specs { .. } => *self = Self { latest, registers: latest, mesh: latest, ..*self },
             Values::Endpoints { old, new } if !old.iter().chain(new).any(|endpoint| describes_node(endpoint)) => {
                 self.latest = latest;
                 self.beside_registers = latest;

@@ -203,11 +203,12 @@ pub(crate) async fn record(api: Api) -> Infallible {
 /// Brings the state of an earlier look up to date, and returns the events.
 fn catch_up(known: &mut Option<Known>, tables: &Arc<Tables>, read: Stamp) -> Vec<(Value, Subject)> {
     if let Some(known) = known
-        && tables.stamps.all_services <= read
+        && let Some(specs) = tables.changed_specs(read)
     {
         let open = known.updating.iter().filter_map(|id| tables.services.with_id(id));
         let present = services(tables, tables.changed_services(read).into_iter().chain(open));
-        let before = present.keys().filter_map(|key| known.state.remove_entry(key)).collect();
+        let keys = present.keys().cloned().chain(specs.into_iter().map(|id| ("service", id.clone())));
+        let before = keys.filter_map(|key| known.state.remove_entry(&key)).collect();
         let events = difference(&before, &present);
         known.updating = updating(&present);
         known.state.extend(present);

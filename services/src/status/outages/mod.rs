@@ -92,8 +92,10 @@ impl Memory {
         let moment = Moment { now_ms, before_ms: self.now_ms, unix_ms: now_unix_ms(), is_first };
         let services = &listing.tables.services;
         let is_general = is_first || listing.tables.stamps.all_services > self.read;
-        let due = if is_general {
+        if is_general || listing.tables.stamps.registers > self.read {
             self.services.retain(|id, _| services.with_id(id).is_some());
+        }
+        let due = if is_general {
             services.all().collect()
         } else {
             let updating = self.services.iter().filter(|(_, known)| self.has_updates && known.is_updating());

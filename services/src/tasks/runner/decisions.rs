@@ -178,7 +178,7 @@ impl Decisions {
             node.missed_turns = missed.map(|(_, service)| service.clone()).collect();
         }
         self.departures.update(clock, &self.nodes.all, &self.known.arrivals.tasks, tables.settings().silence_ms);
-        if changed.is_general || !self.stacks.growing.is_empty() {
+        if changed.is_general || changed.has_registers || !self.stacks.growing.is_empty() {
             let services = tables.services.all();
             self.stacks.update(
                 clock,
@@ -211,13 +211,14 @@ impl Decisions {
         self.turns.wait_for(clock, decided.turns.iter().cloned());
 
         if self.standing == Standing::Current {
-            if changed.is_general {
+            let may_have_gone = changed.is_general || changed.has_registers;
+            if may_have_gone {
                 let exists =
                     |id: &str| tables.services.with_id(id).is_some() || tables.services.unreadable().next().is_some();
                 self.memory.retain(exists);
                 self.rollbacks.retain(exists);
             }
-            self.registers.clean_up(tables, me, changed.is_general);
+            self.registers.clean_up(tables, me, may_have_gone);
         }
         self.memory.store();
         decided.registers.append(&mut self.registers.due);

@@ -21,6 +21,8 @@ pub(super) struct Changed {
     pub(super) services: BTreeSet<String>,
     /// The plan of any service may be another.
     pub(super) is_general: bool,
+    /// Services may have been created or removed.
+    pub(super) has_registers: bool,
 }
 
 #[derive(Debug, Default)]
@@ -48,7 +50,10 @@ impl KnownTasks {
         let has_other_nodes = self.nodes.as_ref().is_none_or(|(node, before)| *node != me || *before != up);
 
         let mut changed = self.compare_own(own);
-        changed.is_general |= has_other_nodes || tables.stamps.all_services > self.read;
+        let specs = tables.changed_specs(self.read);
+        changed.is_general |= has_other_nodes || specs.is_none();
+        changed.has_registers = tables.stamps.registers > self.read;
+        changed.services.extend(specs.into_iter().flatten().cloned());
         let listed = tables.tasks().services();
         if let Some(recent) = tables.tasks().changed_since(self.read).filter(|_| !has_other_nodes) {
             changed.services.extend(recent.into_iter().filter(|id| listed.contains_key(*id)).cloned());
