@@ -23,14 +23,14 @@ class Settings:
     logs: Path
 
 
-def request(server: Path, path: str, body: object = None) -> str:
-    """A POST if there is a body, or else a GET."""
+def request(server: Path, path: str, body: object = None, method: str = "GET") -> str:
+    """A POST if there is a body."""
     with closing(http.client.HTTPConnection("localhost")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(180)
         connection.sock.connect(str(server))
         if body is None:
-            connection.request("GET", path)
+            connection.request(method, path)
         else:
             connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
         response = connection.getresponse()

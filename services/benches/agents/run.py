@@ -3,6 +3,7 @@
 
     run.py --programs target/release life --nodes 50 --tasks 1000   a deploy, an update and failures, with their costs
     run.py --programs target/release crowd 1000 4000                what the tasks of other nodes cost a node
+    run.py --programs target/release commands --services 70         everyday commands, also beside an impaired node
     run.py --programs target/debug check                            limits on programs and lists; measures no time
 
 `COMMAND --help` lists the options. Needs root, a kernel with process accounting, util-linux, iproute2, nftables,
@@ -18,6 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import check
+import commands as timed_commands
 import crowd
 import life
 import system
@@ -52,6 +54,9 @@ def parse_arguments() -> argparse.Namespace:
         command.add_argument(f"--perf-{phase}", type=absolute, metavar="FILE",
                              help=f"`perf record` of the worker's agent during the {phase}, into FILE.TASKS")
 
+    command = commands.add_parser("commands", parents=[common], description=timed_commands.__doc__)
+    command.add_argument("--services", type=int, default=70, help="the usual size (70)")
+
     commands.add_parser("check", parents=[common], description=check.__doc__)
     options = parser.parse_args()
     for program in "gossipd", "gossipctl", "gossipctl-service":
@@ -77,6 +82,8 @@ async def run_command(options: argparse.Namespace) -> None:
         case "crowd":
             profiles = crowd.Profiles(options.perf_rest, options.perf_restarts)
             await crowd.run(cluster, options.sizes, options.restarts, options.connections, profiles)
+        case "commands":
+            await timed_commands.run(cluster, options.services)
         case "check":
             await check.run(cluster, options.restarts)
 
