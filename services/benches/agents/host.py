@@ -84,6 +84,7 @@ class Host:
     async def spawn(self, role: str, program: str, *arguments: str | Path) -> None:
         """Starts a program with the name, the network and the `/run` of this host."""
         prepare = f"""
+            trap '' XFSZ
             hostname {self.name}
             mount --bind {system.STATE} {self.folder}/run/{system.STATE.name}
             mount --rbind {self.folder}/run /run
