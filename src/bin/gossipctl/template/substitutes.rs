@@ -142,7 +142,9 @@ mod tests {
             ..crate::fake::endpoint()
         };
         let endpoints = [(1, "db", "standby"), (2, "db", "primary"), (3, "db", "standby"), (2, "mail", "primary")];
-        Context::new([1, 2, 3].map(member).iter(), endpoints.map(endpoint).iter(), &[], "gossip.internal")
+        let endpoints = endpoints.map(endpoint);
+        Context::new([1, 2, 3].map(member).iter(), endpoints.iter(), &[], "gossip.internal")
+            .with_targets(endpoints.iter())
     }
 
     #[test]

@@ -143,11 +143,10 @@ impl Acks {
 
     /// Gives a wait its challenge, as its first relayed question does.
     #[cfg(test)]
-    pub(in crate::node) fn begin_relay(&mut self, nonce: u32, challenge: u64) -> u64 {
+    pub(in crate::node) fn begin_relay(&mut self, nonce: u32, challenge: u64) {
         if let Some(wait) = self.waits.get_mut(&nonce) {
             wait.relayed = Some(Relayed { challenge, confirmed: BTreeMap::new() });
         }
-        challenge
     }
 
     /// Returns whether the member has now confirmed all parts.

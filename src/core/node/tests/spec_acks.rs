@@ -111,13 +111,15 @@ fn relay_cannot_forge_the_acknowledgement_of_another_member() {
     let versions =
         vec![SpecVersion { slot: entry.slot().unwrap(), timestamp: entry.entry().unwrap().timestamp, ca: 0 }];
     let nonce = harness.node.handle_await_spec_acks(NOW, versions.clone()).unwrap();
-    let challenge = harness.node.acks.begin_relay(nonce, 7);
+    let challenge = 7;
+    harness.node.acks.begin_relay(nonce, challenge);
 
     let ticket = Ticket { nonce, part: 0 };
     let question = Question { ticket, challenge, subject: Asked::Specs(versions) };
     let stale = Question { challenge: challenge + 1, ..question.clone() };
     for (signer, signed, is_valid) in [(2, &question, false), (3, &stale, false), (3, &question, true)] {
-        let signature = credential(signer).sign(&signed.signed_text(CLUSTER, id(3)));
+        let signature = fixture::credential(cluster(), id(signer), Role::Worker, NOW.unix_ms)
+            .sign(&signed.signed_text(cluster(), id(3)));
         let mut writer = Writer::new(1_000);
         writer.relayed_ack(&RelayedAck::Confirmed { target: id(3), ticket, signature });
         harness.receive(&writer.finish());
