@@ -350,6 +350,14 @@ fn node_with_a_full_disk_reports_it_and_confirms_no_writes() {
     assert_eq!(worker.member(&id).unwrap().availability, Some(gossipd::record::Availability::Drain));
     wait_until_told(true);
 
+    // From now on, nothing waits for it. The command returns before its timeout.
+    let began = std::time::Instant::now();
+    let output = manager.ctl(&["register", "set", "--wait=10m", "color", "blue"]);
+    assert!(output.code == 1 && output.stderr.contains(&id), "{output:#?}");
+    assert!(began.elapsed() < std::time::Duration::from_secs(600));
+    let output = manager.ctl(&["node", "drain", &id]);
+    assert!(output.code == 0 && output.stderr.contains("cannot write to their disks"), "{output:#?}");
+
     fs::remove_file(dir.join("fill")).unwrap();
     wait_storage_finding(&worker, false);
     wait_until_told(false);

@@ -131,8 +131,21 @@ fn near_member_behind_a_broken_link_comes_last_until_the_setting_of_the_finding_
     wait_for_addresses(&fleet, 3, "web", &[0, 1, 2]);
     assert!(finding(&fleet.hosts[0]).unwrap().contains(&fleet.hosts[1].node.name));
 
+    // The confirmations of the member behind the link come through a third one.
+    let (node, behind) = (&fleet.hosts[0].node, fleet.hosts[1].node.id());
+    node.ctl(&["endpoint", "add", "--wait=2m", "api", "--port", "81"]).ok();
+    assert_eq!(fleet.hosts[1].node.ctl(&["endpoint", "ls", "-q", "--service", "api"]).ok().lines().count(), 1);
+    for availability in ["pause", "active"] {
+        let manager = &fleet.hosts[3].node;
+        let asker = if availability == "pause" { node } else { manager };
+        asker.ctl(&["node", "update", "--availability", availability, "--wait=2m", &node.name]).ok();
+        let seen = fleet.hosts[1].node.member(&node.id()).unwrap().availability;
+        assert_eq!(seen.map(|seen| seen.word()), Some(availability));
+    }
+
     let status = fleet.hosts[0].node.get("/v1/status").json();
     let found = status["findings"].as_array().unwrap().iter().find(|found| found["code"] == "link-broken").unwrap();
+    assert_eq!(found["nodes"], serde_json::json!([behind]));
     let setting = found["remedy"].as_str().unwrap().split('\'').nth(1).unwrap();
     fleet.hosts[0].node.set_config(setting);
     fleet.hosts[0].node.terminate_and_restart();

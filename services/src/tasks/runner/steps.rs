@@ -415,7 +415,7 @@ impl Steps {
     pub(super) fn write_registers(&self, registers: Vec<(String, Option<String>)>) {
         let daemon = Arc::clone(&self.access.daemon);
         // A request names each register once.
-        let registers: std::collections::BTreeMap<_, _> = registers.into_iter().collect();
+        let registers: BTreeMap<_, _> = registers.into_iter().collect();
         let change = |(name, value)| RegisterChange { name, value, ..RegisterChange::default() };
         let changes: Vec<_> = registers.into_iter().map(change).collect();
         self.spawn(async move {
