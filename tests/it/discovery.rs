@@ -136,7 +136,7 @@ fn alert_rules_are_valid() {
 
 #[test]
 #[ignore = "needs prometheus"]
-fn prometheus_scrapes_the_nodes_and_drops_a_killed_one() {
+fn prometheus_scrapes_the_nodes_and_keeps_a_killed_one_as_a_failed_target() {
     if !has_programs(&["prometheus"]) {
         return;
     }
@@ -183,12 +183,14 @@ fn prometheus_scrapes_the_nodes_and_drops_a_killed_one() {
             let mut up: Vec<_> = active.iter().filter(|target| target["health"] == "up").collect();
             up.sort_by_key(|target| target["labels"]["node"].to_string());
             let names: Vec<_> = up.iter().map(|target| text(&target["labels"]["node"])).collect();
-            if names == expected && active.len() == expected.len() { Ok(()) } else { Err(format!("{active:?}")) }
+            if names == expected && active.len() == 3 { Ok(()) } else { Err(format!("{active:?}")) }
         });
     };
     expect(&["one", "three", "two"]);
     nodes[2].kill();
+    crate::harness::wait_for_output(&nodes[0], &["members"], "Down");
     expect(&["one", "two"]);
+    assert_eq!(targets(&nodes[0], "").len(), 3);
 }
 
 #[test]

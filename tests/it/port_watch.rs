@@ -112,7 +112,7 @@ fn server_that_stops_listening_leaves_dns_and_render_unless_no_other_is_usable_a
     let mut servers = [0, 1].map(|at| Server::registered(&nodes[at], "web"));
     let expect = |usable: usize, listed: usize| {
         wait_for("the lists", || {
-            let text = nodes[0].ctl(&["render", "--template", "prometheus", "--output", "-", "--once"]).stdout;
+            let text = nodes[0].ctl(&["render", "--template", "nginx", "--output", "-", "--once"]).stdout;
             let rendered = nodes.iter().filter(|node| text.contains(&format!("{}:", node.ip))).count();
             let ls = nodes[0].ctl(&["endpoint", "ls", "--usable", "-q"]).ok().lines().count();
             let found = (ls, addresses(dns[0]), rendered);

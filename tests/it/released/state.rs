@@ -111,7 +111,7 @@ fn enable_endpoints_of_the_recorded_boot(node: &Node, recorded: &str) {
     let recorded: Value = serde_json::from_str(recorded).unwrap();
     for endpoint in recorded["endpoints"].as_array().unwrap() {
         if endpoint["state"] == "enabled" && endpoint["labels"].get(BOOT_LABEL).is_some() {
-            node.ctl(&["endpoint", "enable", endpoint["id"].as_str().unwrap()]).ok();
+            node.ctl(&["endpoint", "enable", "--detach", endpoint["id"].as_str().unwrap()]).ok();
         }
     }
 }
