@@ -58,7 +58,7 @@ impl CoreHandle {
         loop {
             let read = move |node: &Node| {
                 let (confirmed, unconfirmed) = (node.acked_by(nonce)?, node.awaited_acks(nonce)?);
-                Some((Acks { confirmed, unconfirmed }, node.has_possible_acks(nonce)))
+                Some((Acks { confirmed, unconfirmed }, node.has_all_possible_acks(nonce)))
             };
             let (acks, is_over) = self.query(read).await?.ok_or(AckError::Busy)?;
             // Progress changes only when all have acknowledged. At the deadline the partial result is read.

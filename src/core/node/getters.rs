@@ -444,7 +444,7 @@ impl Node {
     }
 
     /// Whether a question has got all answers that can come: the [awaited members](Self::awaited_acks) cannot store, or there is none.
-    pub fn has_possible_acks(&self, nonce: u32) -> bool {
+    pub fn has_all_possible_acks(&self, nonce: u32) -> bool {
         self.acks.is_over(&self.core, self.members.list(), &self.endpoints, nonce)
     }
 
