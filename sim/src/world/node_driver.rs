@@ -291,6 +291,8 @@ impl World {
             Event::Removed(_) => self.host_mut(host).set_removed(),
             Event::Endpoints { .. } => self.follow_own_tables(host),
             Event::Joined { .. } => self.note_moment(host, Moment::Joined),
+            // Needs the members that the wait has skipped, and `judge_event` ends the wait.
+            Event::Acked { nonce } => self.note_acked(host, nonce),
             _ => {}
         }
         self.judge_event(host, &event);

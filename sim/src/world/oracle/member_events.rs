@@ -180,11 +180,10 @@ impl World {
             }
             Event::AddressConflict { revision, .. } => self.note_revision(observer, revision),
             Event::Removed(_) => self.note_removal(observer),
-            Event::Acked { nonce } => self.note_acked(observer, nonce),
             Event::LeaveDone { acknowledged } => {
                 self.log(observer, || format!("has left, acknowledged: {acknowledged}"))
             }
-            Event::ReachabilityTested { .. } => {}
+            Event::Acked { .. } | Event::ReachabilityTested { .. } => {}
             Event::Joined { with } => self.note_joined(observer, with),
             Event::Health(health) => {
                 self.log(observer, || {
