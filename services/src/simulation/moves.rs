@@ -221,7 +221,9 @@ fn writers_and_readers_move_together_from_a_drained_node_and_other_slots_run_on(
         first.deploy(&spec(VOLUME, 1, 1)).await.unwrap();
         let from = world.place(VOLUME).await;
         for name in ["sharer", "reader"] {
-            first.deploy(&spec(name, 1, 1)).await.unwrap();
+            let mut other = spec(name, 1, 1);
+            other["TaskTemplate"]["ContainerSpec"]["Args"] = serde_json::json!([name]);
+            first.deploy(&other).await.unwrap();
             assert_eq!(world.place(name).await, from);
         }
         first.scale(VOLUME, 2).await.unwrap();
