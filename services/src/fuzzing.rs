@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use gossipd_core::dns::{Code, Data, Outcome, Query, Transport, outcome};
+use gossipd_core::reserved::{SERVICES, TASK_LABEL, hidden};
 
 use crate::cluster::pasts;
 use crate::dns::answer::answer;
@@ -26,11 +27,20 @@ fn at_once<T>(reader: impl Future<Output = T>) -> Option<T> {
     if let Poll::Ready(read) = pin!(reader).poll(&mut Context::from_waker(Waker::noop())) { Some(read) } else { None }
 }
 
+/// The lines are a head, its pieces, and the record of a task.
+fn hide_any(text: &str) {
+    let names = ["web", "web/12345678/a/0", "web/12345678/a/1"].map(|name| format!("{SERVICES}{name}"));
+    hidden::public_registers(names.iter().map(String::as_str).zip(text.lines()));
+    hidden::hide_hashes(&mut [(TASK_LABEL.to_owned(), text.to_owned())].into(), |_| 0);
+    hidden::hide_values(&mut serde_json::from_str(text).unwrap_or_default());
+}
+
 /// Gives the bytes to each parser.
 ///
 /// # Panics
 /// A parser has broken one of its rules.
 pub fn parse_any(data: &[u8]) {
+    hide_any(&String::from_utf8_lossy(data));
     if let Some(query) = Query::parse(data) {
         let records = vec![Data::Name("web.1.x.back".to_owned()), Data::Address([10, 0, 0, 1].into())];
         let answer = answer(&query, Code::Ok, records, true);

@@ -17,7 +17,7 @@
 //! # Format
 //! A head is JSON, with the `id` of its object and the place of its text: `"text":{"at":"web/WRITER/a","pieces":2,"sum":…}`. `WRITER` is
 //! the first 8 characters of a node id, and the place after it is `a`, `b` or `c`. The pieces in their order are the spec in the JSON of
-//! Docker's API, and `sum` is their FNV-1a hash.
+//! Docker's API, and `sum` is their FNV-1a hash. The daemon [hides](gossipd_core::reserved::hidden) parts of them from readers, and so knows this format, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -28,6 +28,7 @@ use gossipd::api::watch::Values;
 use gossipd::api::{RegisterChange, SpecEntry};
 use gossipd::client::{ClientError, Update};
 use gossipd::record::NodeId;
+use gossipd_core::reserved::hidden::is_piece;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -203,12 +204,6 @@ pub(crate) struct Documents<T = ServiceSpec> {
     by_id: BTreeMap<String, Arc<Document<T>>>,
     /// The names with a head whose text has not been read: it is on its way, lost, or of a later version.
     unread: BTreeSet<String>,
-}
-
-/// Whether the rest of a register's name, after that of a document, is that of a piece. Other registers there are those of users.
-fn is_piece(rest: &str) -> bool {
-    let ["", writer, "a" | "b" | "c", number] = rest.split('/').collect::<Vec<_>>()[..] else { return false };
-    writer.len() == 8 && number.parse::<usize>().is_ok()
 }
 
 /// What a node is called in the names of its pieces.

@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 
+pub(crate) use gossipd_core::reserved::hidden::fnv1a;
 use serde::{Deserialize, Serialize};
 
 /// The id of a service, where names of services are near: the records of volumes go by name, as a home outlives its service.
@@ -13,11 +14,6 @@ impl Borrow<str> for ServiceId {
     fn borrow(&self) -> &str {
         &self.0
     }
-}
-
-/// FNV-1a. The same on all nodes.
-pub(crate) fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// The id of a service or task with this random number: 25 base-36 digits, as Docker's.

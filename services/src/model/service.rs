@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use gossipd::api::Port;
 use gossipd::record::network::{Protocol, PublishMode};
+pub(crate) use gossipd_core::reserved::hidden::is_bind;
 use gossipd_core::reserved::{CONFIGS_LABEL, DOCKER_SOCKET_LABEL, MONITOR_LABEL, REBALANCE_LABEL};
 use serde_json::Value;
 
@@ -258,11 +259,6 @@ impl UpdateConfig {
             },
         }
     }
-}
-
-/// Whether the option `o` of a volume binds a path of the host.
-pub(crate) fn is_bind(options: &str) -> bool {
-    options.split(',').any(|option| matches!(option, "bind" | "rbind"))
 }
 
 impl Mount {

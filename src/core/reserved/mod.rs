@@ -12,10 +12,13 @@
 //! | `links` | the network devices of the services agent |
 //! | `maintenance` | how an endpoint was registered; the notes and marks of endpoints that are out for maintenance |
 //! | `times` | the grace period of a reboot |
+//! | `hidden` | what users without write access do not see of specs |
 //! | `features` | which members know a feature |
 
 mod calls;
 mod features;
+#[cfg(feature = "hidden")]
+pub mod hidden;
 mod links;
 mod maintenance;
 mod names;
