@@ -7,7 +7,7 @@
 //! state is sent before the pending changes, and a better state after them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use axum::body::Bytes;
 use gossipd_client::api::Member;
@@ -17,6 +17,7 @@ use gossipd_core::record::Status;
 use gossipd_core::record::network::NetworkId;
 use tokio::sync::watch;
 
+use super::hiding::{Sight, hide_change, is_private};
 use super::metrics;
 use super::mutex::lock;
 use crate::session::{
@@ -32,6 +33,8 @@ const READERS_MAX: usize = 256;
 /// A serialised change, with the values that filters need.
 struct LoggedChange {
     line: Bytes,
+    /// The line for readers without write access, once such a reader has asked. None: they get the same line.
+    public: Option<OnceLock<Bytes>>,
     topic: Option<Topic>,
     network: Option<NetworkId>,
     /// A member's status before and after the change.
@@ -43,6 +46,7 @@ struct LoggedChange {
 impl LoggedChange {
     fn new(what: Values, line: Bytes) -> Self {
         let (topic, network) = (what.topic(), what.network());
+        let public = is_private(&what).then(OnceLock::new);
         let members = match what {
             Values::Members { old, new } => [old, new],
             _ => [None, None],
@@ -50,10 +54,22 @@ impl LoggedChange {
         let status = |member: &Option<Box<Member>>| member.as_ref().map(|member| member.status);
         let statuses = members.each_ref().map(status);
         let labels = members.into_iter().flatten().map(|member| member.labels);
-        Self { line, topic, network, statuses, labels: labels.filter(|labels| !labels.is_empty()).collect() }
+        Self { line, public, topic, network, statuses, labels: labels.filter(|labels| !labels.is_empty()).collect() }
     }
 
-    /// Approximate size in memory.
+    fn line_for(&self, sight: Sight) -> &Bytes {
+        let hide = || {
+            let Ok(Line::Change(mut change)) = serde_json::from_slice(&self.line) else { return Bytes::new() };
+            hide_change(&mut change.values);
+            serialised(&Line::Change(change)).unwrap_or_default()
+        };
+        match &self.public {
+            Some(public) if sight == Sight::Public => public.get_or_init(hide),
+            _ => &self.line,
+        }
+    }
+
+    /// Approximate size in memory. A line for readers can double it, and is not counted: all callers can resume equally far.
     fn bytes(&self) -> usize {
         let labels = self.labels.iter().flatten().map(|(key, value)| key.len() + value.len() + 2 * size_of::<String>());
         size_of::<Entry<Self>>() + self.line.len() + labels.sum::<usize>()
@@ -61,13 +77,19 @@ impl LoggedChange {
 
     /// Whether the filter selects this change.
     fn fits(&self, filter: &Filter) -> bool {
-        let Self { line: _, topic, network, statuses: [old, new], labels } = self;
+        let Self { line: _, public: _, topic, network, statuses: [old, new], labels } = self;
         topic.is_some_and(|topic| filter.wants_topic(topic))
             && network.is_none_or(|network| filter.wants_network(network))
             && (*topic != Some(Topic::Members)
                 || matches_status(&filter.statuses, *old, *new)
                     && (filter.labels.is_empty() || labels.iter().any(|labels| matches_labels(&filter.labels, labels))))
     }
+}
+
+fn serialised(line: &Line) -> Option<Bytes> {
+    let text = serde_json::to_string(line).ok()? + "\n";
+    // A copy has no spare room, which the limit would not count.
+    Some(Bytes::copy_from_slice(text.as_bytes()))
 }
 
 struct Log {
@@ -122,10 +144,9 @@ impl EventLog {
     pub(super) fn publish(&self, change: Change) {
         let revision = change.revision;
         let line = Line::Change(Box::new(change));
-        let Ok(text) = serde_json::to_string(&line).map(|text| text + "\n") else { return };
+        let Some(text) = serialised(&line) else { return };
         let Line::Change(change) = line else { return };
-        // A copy has no spare room, which the limit would not count.
-        let logged = LoggedChange::new(change.values, Bytes::copy_from_slice(text.as_bytes()));
+        let logged = LoggedChange::new(change.values, text);
         let bytes = logged.bytes();
         self.log().history.append(Entry { revision, bytes, change: logged });
         self.signal.send_modify(|count| *count += 1);
@@ -184,8 +205,9 @@ impl EventLog {
     }
 
     /// The lines after `cursor` that `filter` selects, up to about `bytes_max`.
-    pub(super) fn read(&self, cursor: u64, bytes_max: usize, filter: &Filter) -> ReadResult<Bytes> {
-        let line = |change: &LoggedChange| change.fits(filter).then(|| (change.line.clone(), change.line.len()));
+    pub(super) fn read(&self, cursor: u64, bytes_max: usize, filter: &Filter, sight: Sight) -> ReadResult<Bytes> {
+        let line =
+            |change: &LoggedChange| change.fits(filter).then(|| (change.line_for(sight).clone(), change.line.len()));
         self.log().history.read(cursor, bytes_max, line)
     }
 
@@ -238,7 +260,7 @@ mod tests {
         }
         assert!(changes.borrow_and_update().ge(&3));
         let members = Filter { topics: vec![Topic::Members], ..Filter::default() };
-        let ReadResult::Changes(lines, 13) = event_log.read(10, 1 << 20, &members) else { panic!() };
+        let ReadResult::Changes(lines, 13) = event_log.read(10, 1 << 20, &members, Sight::All) else { panic!() };
         let revision = |line: &Bytes| match serde_json::from_slice(line).unwrap() {
             Line::Change(change) => change.revision,
             other => panic!("{other:?}"),
@@ -247,7 +269,7 @@ mod tests {
         assert!(lines.iter().all(|line| line.ends_with(b"\n")));
         event_log.close(CloseReason::Left);
         assert!(changes.has_changed().unwrap());
-        assert_eq!(event_log.read(13, 1, &members), ReadResult::Closed(CloseReason::Left));
+        assert_eq!(event_log.read(13, 1, &members, Sight::All), ReadResult::Closed(CloseReason::Left));
     }
 
     #[test]

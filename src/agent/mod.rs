@@ -48,6 +48,7 @@ mod event_log;
 mod findings;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod hiding;
 mod history;
 mod http;
 pub mod logging;

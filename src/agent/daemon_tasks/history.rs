@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use crate::agent::convert::object;
 use crate::agent::daemon::Daemon;
 use crate::agent::findings;
+use crate::agent::hiding::Sight;
 use crate::agent::history::FOLDER;
 use crate::agent::history::entries::{self, ended, gap, note};
 use crate::agent::history::recorder::{NO_CLUSTER, NOT_RUNNING, Recorder};
@@ -182,7 +183,7 @@ impl Writer<'_> {
         // One read has a limited number of changes. Later changes wait for the next turn, so that this one ends.
         let latest = event_log.latest();
         while let Some(cursor) = self.cursor {
-            let (lines, cursor) = match event_log.read(cursor, usize::MAX, &filter()) {
+            let (lines, cursor) = match event_log.read(cursor, usize::MAX, &filter(), Sight::All) {
                 ReadResult::Changes(lines, cursor) => (lines, cursor),
                 ReadResult::UpToDate => break,
                 ReadResult::Closed(reason) => return Ok(Some(reason)),

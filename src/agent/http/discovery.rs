@@ -22,6 +22,7 @@ use super::members::is_gone;
 use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::endpoints::listing::{self, ListedEndpoint, Selection};
+use crate::agent::hiding::hide_hashes;
 use crate::agent::membership::Membership;
 
 /// Port of `node_exporter`.
@@ -129,7 +130,10 @@ fn of_endpoint(endpoint: &Endpoint, owner: &Member, port: Option<u16>) -> Promet
     labels.extend(service.map(|name| (meta("service"), name)));
     labels.insert(meta("endpoint_state"), endpoint.state.word().to_owned());
     labels.extend(endpoint.task.clone().map(|task| (meta("task"), task)));
-    labels.extend(endpoint.labels.iter().map(|(key, value)| (meta_label("endpoint_label", key), value.clone())));
+    // The targets are also served on TCP, to any client.
+    let mut own = endpoint.labels.clone();
+    hide_hashes(&mut own);
+    labels.extend(own.into_iter().map(|(key, value)| (meta_label("endpoint_label", &key), value)));
     let addr = endpoint.addresses.first().map(|cidr| cidr.addr);
     let tcp = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
     let published = tcp.filter_map(|port| Some(Port::from(*port).at(addr?, Some(owner))));

@@ -10,6 +10,7 @@ use super::routes::{Routes, routes};
 use crate::agent::convert::api_endpoint;
 use crate::agent::endpoints::listing::{ListedEndpoint, Listing, Selection, list};
 use crate::agent::endpoints::references::{Prefer, find_endpoint};
+use crate::agent::hiding::Sight;
 
 #[cfg(test)]
 use super::openapi;
@@ -23,11 +24,11 @@ pub(super) fn routes() -> Routes {
 /// The endpoints of the networks that this node is attached to, at one revision.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/endpoints", params(EndpointFilter),
     responses((status = 200, description = "The endpoints that match.", body = Endpoints), openapi::OfEndpoints)))]
-async fn list_endpoints(State(daemon): App, Params(filter): Params<EndpointFilter>) -> Answer<Endpoints> {
+async fn list_endpoints(State(daemon): App, sight: Sight, Params(filter): Params<EndpointFilter>) -> Answer<Endpoints> {
     let membership = daemon.member()?;
     let Listing { revision, isolated_ms, endpoints, .. } = list(&membership, selection(&filter)?).await?;
     let view = |ListedEndpoint { name, endpoint, owner_down_since_ms }: &ListedEndpoint| {
-        api_endpoint(*name, endpoint, *owner_down_since_ms)
+        sight.endpoint(api_endpoint(*name, endpoint, *owner_down_since_ms))
     };
     Ok(Json(Endpoints { revision, isolated_ms, endpoints: endpoints.iter().map(view).collect() }))
 }
@@ -51,12 +52,13 @@ fn selection(filter: &EndpointFilter) -> Result<Selection, Problem> {
     responses((status = 200, description = "The endpoint.", body = Endpoint), openapi::OfNetwork)))]
 async fn get_endpoint(
     State(daemon): App,
+    sight: Sight,
     Reference(reference): Reference,
     Params(EndpointQuery { network }): Params<EndpointQuery>,
 ) -> Answer<Endpoint> {
     let read = move |node: &Node| {
         let (name, endpoint) = find_endpoint(node, &reference, network.as_deref(), Prefer::None)?;
-        Ok(Json(api_endpoint(name, &endpoint, node.owner_down_since_ms(name.owner))))
+        Ok(Json(sight.endpoint(api_endpoint(name, &endpoint, node.owner_down_since_ms(name.owner)))))
     };
     daemon.member()?.core.query(read).await?
 }

@@ -18,6 +18,7 @@ use tokio::net::UnixStream;
 
 use crate::agent::config::Settings;
 use crate::agent::daemon::Daemon;
+use crate::agent::hiding::Sight;
 use crate::agent::protocol_task::callers;
 use crate::agent::time::parse_duration;
 
@@ -106,6 +107,14 @@ impl FromRequestParts<Arc<Daemon>> for MayWrite {
         Err(ProblemKind::Forbidden.problem(format!(
             "uid {uid} (gid {gid}) may read, but not change anything or see keys and join tokens; use root, or add the user to api.write_uids or its group to api.write_gids in the daemon's configuration"
         )))
+    }
+}
+
+impl FromRequestParts<Arc<Daemon>> for Sight {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, daemon: &Arc<Daemon>) -> Result<Self, Problem> {
+        Ok(if MayWrite::from_request_parts(parts, daemon).await.is_ok() { Self::All } else { Self::Public })
     }
 }
 

@@ -19,6 +19,7 @@ use super::routes::{Routes, routes};
 use super::unlisted;
 use crate::agent::convert::api_spec;
 use crate::agent::daemon::Daemon;
+use crate::agent::hiding::Sight;
 use crate::agent::membership::Membership;
 use crate::agent::programs::services_data::check_handover;
 use crate::agent::protocol_task::errors::AckError;
@@ -61,10 +62,11 @@ pub(super) fn routes() -> Routes {
 /// All spec entries in force.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/specs",
     responses((status = 200, description = "The spec entries.", body = Specs), openapi::OfMember)))]
-async fn list_specs(State(daemon): App) -> Answer<Specs> {
+async fn list_specs(State(daemon): App, sight: Sight) -> Answer<Specs> {
     let membership = daemon.member()?;
     let (revision, specs) = membership.core.query(|node| (node.revision(), node.specs())).await?;
-    Ok(Json(Specs { revision, specs: specs.iter().map(|spec| api_spec(spec)).collect() }))
+    let mut public = sight.registers(specs.iter()).await?;
+    Ok(Json(Specs { revision, specs: specs.iter().map(|spec| public.apply(api_spec(spec))).collect() }))
 }
 
 /// Change the spec of a node: availability, role, labels. All changes or none.

@@ -17,6 +17,7 @@ use gossipd_client::api::{
 };
 use gossipd_core::node::SpecChange;
 use gossipd_core::record::spec::{Hlc, SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::reserved::hidden::document_of;
 use gossipd_core::reserved::reserved_prefix;
 use gossipd_core::wire::signed_spec::SignedSpec;
 use serde::de::{Error as _, IgnoredAny};
@@ -29,6 +30,7 @@ use super::nodes::{check_unlocked, wait_for_acks};
 use super::routes::{Routes, routes};
 use crate::agent::convert::api_spec;
 use crate::agent::daemon::completion::FORMING;
+use crate::agent::hiding::Sight;
 use crate::agent::membership::Membership;
 use crate::agent::time::unix_ms;
 
@@ -55,11 +57,26 @@ async fn entry(membership: &Membership, name: &str) -> Result<Option<SpecEntry>,
     Ok(entry.map(|entry| api_spec(&entry)))
 }
 
+/// The same for a caller without write access. What it gets depends on the other registers of the document.
+async fn public_entry(membership: &Membership, document: &str, name: &str) -> Result<Option<SpecEntry>, Problem> {
+    let mut entries = membership.core.query(|node| node.specs()).await?;
+    entries
+        .retain(|entry| matches!(&entry.value, SpecValue::Register(other, _) if document_of(other) == Some(document)));
+    let mut public = Sight::Public.registers(entries.iter()).await?;
+    let found = entries.iter().map(|entry| api_spec(entry)).find(|entry| entry.key.as_deref() == Some(name));
+    Ok(found.map(|entry| public.apply(entry)))
+}
+
 /// A register.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/registers/{reference}", params(("reference" = String, Path, example = "scheduler")),
     responses((status = 200, description = "The register.", body = SpecEntry), openapi::OfNetwork)))]
-async fn get_register(State(daemon): App, Reference(name): Reference) -> Answer<SpecEntry> {
-    let found = entry(&*daemon.member()?, &name).await?.filter(|entry| entry.value.is_some());
+async fn get_register(State(daemon): App, sight: Sight, Reference(name): Reference) -> Answer<SpecEntry> {
+    let membership = daemon.member()?;
+    let found = match document_of(&name).filter(|_| sight == Sight::Public) {
+        Some(document) => public_entry(&membership, document, &name).await?,
+        None => entry(&membership, &name).await?,
+    };
+    let found = found.filter(|entry| entry.value.is_some());
     let missing = || ProblemKind::NotFound.problem(format!("there is no register {name:?}"));
     found.map(Json).ok_or_else(missing)
 }

@@ -25,6 +25,7 @@ use crate::agent::convert::api_endpoint;
 use crate::agent::directory::Watched;
 use crate::agent::endpoints::listing::{Listing, Selection, list};
 use crate::agent::event_log::ReaderSlot;
+use crate::agent::hiding::Sight;
 use crate::agent::membership::Membership;
 use crate::agent::mutex::lock;
 
@@ -73,7 +74,11 @@ enum UsableLine {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/watch/usable", params(UsableQuery),
     responses((status = 200, description = "One of these on each line.", body = UsableLine, content_type = "application/x-ndjson"),
         openapi::OfUsable)))]
-async fn watch_usable(State(daemon): App, Params(query): Params<UsableQuery>) -> Result<Response, Problem> {
+async fn watch_usable(
+    State(daemon): App,
+    sight: Sight,
+    Params(query): Params<UsableQuery>,
+) -> Result<Response, Problem> {
     let UsableQuery { service, near, last_resort, heartbeat } = query;
     let services = parse_list("service", service.as_ref())?;
     let heartbeat = parse_heartbeat(heartbeat.as_deref())?;
@@ -84,6 +89,7 @@ async fn watch_usable(State(daemon): App, Params(query): Params<UsableQuery>) ->
     let reader = Reader {
         membership: Arc::downgrade(&membership),
         selection: Selection { services, usable: true, near, last_resort, ..Selection::default() },
+        sight,
         changes,
         heartbeat,
         told: None,
@@ -98,6 +104,7 @@ struct Reader {
     /// Weak, so that a reader that does not read keeps no former membership.
     membership: Weak<Membership>,
     selection: Selection,
+    sight: Sight,
     changes: watch::Receiver<u64>,
     heartbeat: Duration,
     told: Option<(View, Vec<Endpoint>)>,
@@ -125,8 +132,10 @@ impl Source for Reader {
             }
             let Listing { revision, endpoints, stamp, .. } = list(&membership, self.selection.clone()).await.ok()?;
             self.stamp = stamp;
-            let endpoints: Vec<_> =
-                endpoints.iter().map(|listed| api_endpoint(listed.name, &listed.endpoint, None)).collect();
+            let endpoints: Vec<_> = endpoints
+                .iter()
+                .map(|listed| self.sight.endpoint(api_endpoint(listed.name, &listed.endpoint, None)))
+                .collect();
             self.pause_ends = Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
             if self.told.as_ref().is_none_or(|told| told.0 != view || told.1 != endpoints) {
                 self.told = Some((view, endpoints.clone()));

@@ -15,6 +15,7 @@ use gossipd_client::api::watch::{
     Topic, View, WatchQuery,
 };
 use gossipd_client::api::{Problem, ProblemKind};
+use gossipd_core::record::spec::SpecEntry;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,6 +25,7 @@ use super::stream_body::{self, Source};
 use crate::agent::convert::object;
 use crate::agent::endpoints::references::network_id;
 use crate::agent::event_log::{EventLog, ReaderSlot};
+use crate::agent::hiding::{Replacements, Sight};
 use crate::agent::membership::Membership;
 use crate::agent::metrics;
 use crate::agent::time::parse_duration;
@@ -51,9 +53,9 @@ pub(super) fn routes() -> Routes {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/watch", params(WatchQuery),
     responses((status = 200, description = "One of these on each line.", body = Line, content_type = "application/x-ndjson"),
         openapi::OfWatch)))]
-async fn watch_all(State(daemon): App, Params(query): Params<WatchQuery>) -> Result<Response, Problem> {
+async fn watch_all(State(daemon): App, sight: Sight, Params(query): Params<WatchQuery>) -> Result<Response, Problem> {
     daemon.first_sync().await;
-    open(&*daemon.member()?, query).await
+    open(&*daemon.member()?, sight, query).await
 }
 
 /// The parsed query.
@@ -105,7 +107,7 @@ pub(super) fn enter(event_log: &Arc<EventLog>) -> Result<ReaderSlot, Problem> {
 ///
 /// # Errors
 /// `bad-request`, `gone`, `busy`, `internal`.
-async fn open(membership: &Membership, query: WatchQuery) -> Result<Response, Problem> {
+async fn open(membership: &Membership, sight: Sight, query: WatchQuery) -> Result<Response, Problem> {
     let Request { filter, networks, since, heartbeat } = Request::try_from(query)?;
     let event_log = &membership.event_log;
     let slot = enter(event_log)?;
@@ -124,6 +126,8 @@ async fn open(membership: &Membership, query: WatchQuery) -> Result<Response, Pr
     });
     let (standing, filter, view) = standing.await??;
     let revision = standing.revision;
+    let specs = standing.items.iter().filter_map(spec_of);
+    let registers = sight.registers(specs).await?;
     let session = event_log.open(standing, since).map_err(|gone| {
         let since = since.unwrap_or_default();
         let why = "watch without since to get the current state";
@@ -132,13 +136,21 @@ async fn open(membership: &Membership, query: WatchQuery) -> Result<Response, Pr
     let node = membership.trust.me;
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let hello = Hello { node, version, joined: view.joined, oldest: event_log.oldest(), revision };
-    Ok(Reader::new(Arc::clone(event_log), slot, filter, heartbeat, (hello, view), session).into_answer())
+    let reader = Reader::new(Arc::clone(event_log), slot, filter, heartbeat, (hello, view), session);
+    Ok(Reader { sight, registers, ..reader }.into_answer())
+}
+
+const fn spec_of(item: &SnapshotItem) -> Option<&Arc<SpecEntry>> {
+    if let SnapshotItem::Spec(entry) = item { Some(entry) } else { None }
 }
 
 /// A reader of the event stream.
 struct Reader {
     session: Session<SnapshotItem>,
     filter: Filter,
+    sight: Sight,
+    /// For the registers of the snapshot.
+    registers: Replacements,
     event_log: Arc<EventLog>,
     changes: watch::Receiver<u64>,
     heartbeat: Duration,
@@ -159,18 +171,36 @@ impl Reader {
         session: Session<SnapshotItem>,
     ) -> Self {
         let (changes, heartbeat_due) = (event_log.changes(), Instant::now() + heartbeat);
-        Self { session, filter, changes, event_log, heartbeat, heartbeat_due, hello, view, _slot: slot }
+        Self {
+            session,
+            filter,
+            sight: Sight::All,
+            registers: Replacements::default(),
+            changes,
+            event_log,
+            heartbeat,
+            heartbeat_due,
+            hello,
+            view,
+            _slot: slot,
+        }
     }
 
     /// The lines that are available now.
     fn fill(&mut self) -> Batch {
-        let mut lines = LineSink { batch: Batch::default(), hello: &self.hello, view: self.view };
+        let mut lines = LineSink {
+            batch: Batch::default(),
+            hello: &self.hello,
+            view: self.view,
+            sight: self.sight,
+            registers: &mut self.registers,
+        };
         let (event_log, filter, view) = (&self.event_log, &self.filter, self.event_log.view());
         let (is_news, before) = (view != self.view && self.session.is_synced(), self.session.cursor());
         // Bad news comes before the changes that wait. Good news comes after them: they make it true.
         let is_bad = view != View::default();
         if !(is_news && is_bad) {
-            self.session.fill(&mut lines, |cursor, room| event_log.read(cursor, room, filter));
+            self.session.fill(&mut lines, |cursor, room| event_log.read(cursor, room, filter, self.sight));
         }
         if is_news && lines.batch.is_empty() && self.session.cursor() == before {
             lines.batch.line(&Line::View(view));
@@ -197,6 +227,8 @@ struct LineSink<'a> {
     batch: Batch,
     hello: &'a Hello,
     view: View,
+    sight: Sight,
+    registers: &'a mut Replacements,
 }
 
 impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
@@ -208,10 +240,15 @@ impl Sink<SnapshotItem, Bytes> for LineSink<'_> {
         let batch = &mut self.batch;
         match message {
             StreamMessage::Hello => batch.line(&Line::Hello(self.hello.clone())),
-            StreamMessage::Item(item) => match object(item, self.hello.node) {
-                Object::Other => {}
-                object => batch.line(&Line::Item(Item { object })),
-            },
+            StreamMessage::Item(item) => {
+                let object = match object(item, self.hello.node) {
+                    Object::Other => return,
+                    Object::Specs { value } => Object::Specs { value: Box::new(self.registers.apply(*value)) },
+                    Object::Endpoints { value } => Object::Endpoints { value: Box::new(self.sight.endpoint(*value)) },
+                    object => object,
+                };
+                batch.line(&Line::Item(Item { object }));
+            }
             StreamMessage::Change(line) => batch.extend([line]),
             StreamMessage::Synced(revision) => batch.line(&Line::Synced(Synced { revision, view: self.view })),
             StreamMessage::Lagged { last_sent: told, missed_up_to } => {
