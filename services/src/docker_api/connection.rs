@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use gossipd::client::Standing;
+use gossipd_core::reserved::hidden::hide_values;
 use serde_json::json;
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
@@ -135,9 +136,17 @@ async fn serve_request(
         }
     }
     match api.answer(&request).await {
+        Some(Ok(mut answer)) if api.is_readonly && has_specs(&request) => {
+            hide_values(&mut answer);
+            reply_to(client, &request, Ok(answer)).await
+        }
         Some(reply) => reply_to(client, &request, reply).await,
         None => forward(client, api).await,
     }
+}
+
+fn has_specs(request: &Request) -> bool {
+    matches!(request.path.trim_matches('/').split('/').next(), Some("services" | "tasks"))
 }
 
 /// Serves a request about containers of the local engine. The agent has to do with those in overlay networks.

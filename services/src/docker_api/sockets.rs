@@ -7,7 +7,7 @@
 //!
 //! Tasks that mount the engine's socket get one of the agent ([`serve_tasks`]), with the rights of the engine's.
 //!
-//! The read-only socket has the group and the mode of gossipd's socket: it shows the same.
+//! The read-only socket has the group and the mode of gossipd's socket: it shows what a user with read access sees there.
 
 use std::convert::Infallible;
 use std::fs::{self, Permissions};
