@@ -11,6 +11,7 @@
 //! | [`schema`] | the table of all fields of Docker's requests |
 //! | [`stored`], [`equality`], [`fields`] | by that table: the stored form; whether two specs have the same tasks; which fields are refused |
 //! | [`task`], [`record`] | the name and the state of a task; its record, which all nodes read |
+//! | [`public_errors`] | the errors of tasks without the passwords of their specs |
 //! | [`past`], [`cuts`] | what has happened to the present version of a service; which slots a scale has removed |
 //! | [`volumes`] | which machine has which named volume |
 //! | [`net`] | subnets and ports |
@@ -35,6 +36,7 @@ pub(crate) mod placement;
 pub(crate) mod problem;
 pub(crate) mod protections;
 pub(crate) mod protocol;
+pub(crate) mod public_errors;
 pub(crate) mod record;
 pub(crate) mod registers;
 pub(crate) mod resources;

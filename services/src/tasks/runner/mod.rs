@@ -66,6 +66,7 @@ use crate::model::data::RESTART_GRACE_S_DEFAULT;
 use crate::model::document::Document;
 use crate::model::net::Subnet;
 use crate::model::problem::Kind;
+use crate::model::public_errors::public_error;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::State;
@@ -505,7 +506,10 @@ impl Runner {
         }
     }
 
-    async fn end_step(&mut self, id: &str, event: TaskEvent) {
+    async fn end_step(&mut self, id: &str, mut event: TaskEvent) {
+        if let (Some(error), Some(document)) = (event.error(), self.own.get(id).and_then(|own| own.document.as_ref())) {
+            *error = public_error(error, &document.content);
+        }
         match event {
             TaskEvent::Prepared => self.own.set_ready(id),
             TaskEvent::Started(started) => self.started(id, started),

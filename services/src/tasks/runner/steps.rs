@@ -31,7 +31,7 @@ use crate::model::volumes::folders::{Interest, Seen};
 use crate::model::volumes::inventory::{Inventory, Known, Questions};
 use crate::model::volumes::root::Root;
 use crate::tasks::access::{Access, Deferred, Interrupted};
-use crate::tasks::container::{Place, STOP_RETRY, Started, Stopped, TaskContainer};
+use crate::tasks::container::{Outcome, Place, STOP_RETRY, Started, Stopped, TaskContainer};
 use crate::tasks::exit::Exit;
 use crate::tasks::expected_folders::ExpectedFolders;
 use crate::tasks::expected_volumes::Expected;
@@ -66,6 +66,19 @@ pub(super) enum TaskEvent {
     Kept,
     /// The container has ended by itself, or its start was interrupted.
     Ended(Exit),
+}
+
+impl TaskEvent {
+    /// The error, if it may quote the engine. Those about the end of a program do not.
+    pub(super) fn error(&mut self) -> Option<&mut String> {
+        match self {
+            Self::Failed(exit) | Self::Ended(exit) | Self::Started(Started { now: Outcome::Ended(exit), .. }) => {
+                exit.error.as_mut().filter(|error| !error.starts_with("task: "))
+            }
+            Self::Deferred(reason) => Some(reason),
+            Self::Prepared | Self::Started(_) | Self::Stopped(_) | Self::Kept => None,
+        }
+    }
 }
 
 /// What a step has done.
