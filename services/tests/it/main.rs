@@ -27,6 +27,7 @@
 //! | `separation` | overlay networks: which containers reach each other |
 //! | `unprotected` | the same without Docker's own rules |
 //! | `secrets` | secrets, large configs, logins at registries |
+//! | `readers` | what users with read access see of specs |
 //! | `keeping` | secrets through backups and changes of managers; the registers of users |
 //! | `stacks` | a stack file as those of Docker Swarm's users |
 //! | `tasks` | tasks that one node cannot start, that end by themselves, or whose container cannot be removed |
@@ -74,6 +75,7 @@ mod near;
 mod notify;
 mod package;
 mod postgres;
+mod readers;
 mod real_hosts;
 mod released;
 mod remote;
