@@ -81,7 +81,7 @@ fn model_and_planner_have_no_input_output_or_clock() {
 
 /// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, the
 /// writes of specs, and the Docker API.
-const EDGES: [&str; 23] = [
+const EDGES: [&str; 24] = [
     "model/attached.rs",
     "model/document.rs",
     "model/equality.rs",
@@ -89,6 +89,7 @@ const EDGES: [&str; 23] = [
     "model/json.rs",
     "model/network.rs",
     "model/placement.rs",
+    "model/public_errors.rs",
     "model/record.rs",
     "model/schema.rs",
     "model/service.rs",
