@@ -396,20 +396,36 @@ async fn report(client: &Client, id: EndpointId, result: Result<(), String>) -> 
     client.fail_endpoint(&id, &reason).await
 }
 
+/// Returns when an endpoint whose check has passed is unhealthy: `endpoint enable` has made it wait for a new result.
+async fn awaits_check(client: &Client, id: &Cell<EndpointId>) {
+    loop {
+        sleep(PROBE_PAUSE).await;
+        let endpoint = client.endpoint(&id.get().to_string(), None).await;
+        if endpoint.is_ok_and(|endpoint| endpoint.state == EndpointState::Unhealthy) {
+            return;
+        }
+    }
+}
+
 impl CommandCheck {
     /// Runs the command for ever, and reports the health. A report that fails is a warning, and is repeated with the next result.
     async fn repeat(&self, client: &Client, id: &Cell<EndpointId>) {
         let (mut streak, mut warned) = (self.streak, None);
         loop {
             let result = self.run().await;
-            if streak.add(result.is_ok()).is_some() {
+            let is_healthy = streak.add(result.is_ok());
+            if is_healthy.is_some() {
                 let error = report(client, id.get(), result).await.err().map(|error| error.to_string());
                 if let Some(error) = error.as_ref().filter(|_| error != warned) {
                     warn(&format!("the result of the check cannot be reported; trying again: {error}"));
                 }
                 warned = error;
             }
-            sleep(self.interval).await;
+            if is_healthy == Some(true) {
+                let _ = timeout(self.interval, awaits_check(client, id)).await;
+            } else {
+                sleep(self.interval).await;
+            }
         }
     }
 
