@@ -113,6 +113,38 @@ fn enable_fails_with_the_error_of_the_check_and_waits_for_a_check_command_too() 
 }
 
 #[test]
+fn enable_does_not_wait_for_the_interval_of_a_check_command() {
+    let nodes = start_cluster(&["one"]);
+    let add = ["endpoint", "add", "db", "--port", "81", "--check-command", "true", "--check-interval", "1h"];
+    let _holder = Running::start(&mut nodes[0].ctl_command(&add));
+    wait_for_state(&nodes[0], "db", "enabled");
+    disable(&nodes[0], &["db"]);
+    nodes[0].ctl(&["endpoint", "enable", "db"]).ok();
+    assert_eq!(state(&nodes[0], "db"), "enabled");
+}
+
+#[test]
+fn release_that_breaks_one_port_of_a_service_does_not_reach_the_last_node() {
+    let nodes = start_cluster(&["one", "two"]);
+    for node in &nodes {
+        for port in ["80", "443"] {
+            node.ctl(&["endpoint", "add", "web", "--port", port, "--task", &format!("web-{port}"), "--wait"]).ok();
+        }
+    }
+    fails(&nodes[0], &["node", "drain", "--timeout", "1s", "one", "two"], &["drain fewer of them"]);
+
+    assert_eq!(nodes[0].post("/v1/endpoints/web-80/fail?reason=refused&wait=2m", "").status, 200);
+    fails(&nodes[1], &with(&DISABLE, &["--timeout", "1s"]), &["nothing was changed", "on one"]);
+    // A switch between two servers of one node, as from blue to green.
+    nodes[1].ctl(&["endpoint", "disable", "web-80"]).ok();
+    nodes[1].ctl(&["endpoint", "enable", "web-80"]).ok();
+
+    let waiting = Waiting::start(&nodes[1], &DISABLE, "a turn");
+    assert_eq!(nodes[0].post("/v1/endpoints/web-80/pass", "").status, 200);
+    waiting.succeeds();
+}
+
+#[test]
 fn failing_render_holds_up_only_its_own_services_and_none_with_no_confirm() {
     let (nodes, _servers) = web_cluster(&["one", "two", "three"]);
     let _db = [1, 2].map(|at| Server::registered(&nodes[at], "db"));

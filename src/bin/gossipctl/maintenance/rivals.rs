@@ -6,7 +6,7 @@ use gossipd_core::reserved::{Mark, is_monitored};
 
 use super::notes::{mark_of, note_of};
 use crate::api::{Endpoint, Member, Offer, tags};
-use crate::record::network::{EndpointId, NetworkId};
+use crate::record::network::{EndpointId, EndpointState, NetworkId};
 use crate::record::{NodeId, Status};
 
 /// A mark for more endpoints covers their whole node, as a label has no room for them.
@@ -104,12 +104,27 @@ impl<'a> Rivals<'a> {
         self.usable(false).filter(move |endpoint| endpoint.service.as_ref().is_some_and(|of| of.name == service))
     }
 
+    /// A taken endpoint whose port fails on another node, and is usable nowhere else. A release may break only one port of a service.
+    ///
+    /// A node that keeps another endpoint of the service only switches between its servers.
+    fn last_of_failing_port(self, service: &str) -> Option<&'a Endpoint> {
+        let is_of = |endpoint: &&Endpoint| service_of(endpoint) == Some(service);
+        let is_kept = |endpoint: &&Endpoint| !self.leaving.includes(self.rank.0, endpoint);
+        self.usable(true).filter(is_of).find(|taken| {
+            let mut others = self.view.endpoints.iter().filter(is_of).filter(is_kept);
+            self.remaining(service).all(|other| other.node != taken.node && other.ports != taken.ports)
+                && others.any(|other| other.state == EndpointState::Unhealthy && other.ports == taken.ports)
+        })
+    }
+
     /// A remaining endpoint that no other command has marked. `yields_to` selects the marks that count.
     pub(super) fn substitute(self, service: &str, yields_to: impl Fn(&Rank) -> bool) -> Option<&'a Endpoint> {
         let live = self.view.carriers.iter().filter(|carrier| carrier.owner_down_since.is_none());
         let marks = live.filter_map(|carrier| Some(((carrier.node, carrier.task.clone()?), mark_of(carrier)?)));
         let marks: Vec<_> = marks.filter(|(rank, _)| rank != self.rank && yields_to(rank)).collect();
-        self.remaining(service).find(|endpoint| {
+        let port = self.last_of_failing_port(service).map(|taken| &taken.ports);
+        let mut fitting = self.remaining(service).filter(|endpoint| port.is_none_or(|port| endpoint.ports == *port));
+        fitting.find(|endpoint| {
             let covers = |((owner, _), mark): &(Rank, Mark)| {
                 mark.nodes.contains(&endpoint.node) || *owner == endpoint.node && mark.endpoints.contains(&endpoint.id)
             };

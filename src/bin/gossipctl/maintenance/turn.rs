@@ -66,6 +66,8 @@ impl Turn {
 enum Obstacle {
     /// It would take the last usable endpoint of this service, which these other nodes have, too.
     Last { service: String, others: String },
+    /// It would drain all nodes of this service.
+    All { service: String },
     /// These nodes do not have its mark.
     Unconfirmed(String),
     /// This node does not know the endpoints of the others.
@@ -76,6 +78,7 @@ impl Obstacle {
     fn waiting_for(&self) -> String {
         match self {
             Self::Last { service, others } => format!("a turn: {service} first needs a usable endpoint on {others}"),
+            Self::All { service } => format!("a turn: {service} first needs a usable endpoint on another node"),
             Self::Unconfirmed(nodes) => format!("a turn: no answer from {nodes}"),
             Self::NotSynced => "a turn: this node has not synced with the other nodes".to_owned(),
         }
@@ -87,6 +90,7 @@ impl Obstacle {
                 "this would take the last usable endpoint of {service}, which is out of use or in maintenance on {others}; \
                  bring it back there, or give it up there with 'gossipctl endpoint rm --service {service}'"
             ),
+            Self::All { service } => format!("only these nodes have {service}, so drain fewer of them at a time"),
             Self::Unconfirmed(nodes) => {
                 format!("it is unknown whether {nodes} can take the traffic; 'gossipctl doctor' tests the network")
             }
@@ -192,8 +196,7 @@ impl Waiter<'_> {
             Leaving::Nodes(nodes) => !nodes.contains(node),
         };
         let others = hostnames(view, holders.filter(is_other));
-        let others = if others.is_empty() { "a node that this command does not drain".to_owned() } else { others };
-        Some(Obstacle::Last { service, others })
+        Some(if others.is_empty() { Obstacle::All { service } } else { Obstacle::Last { service, others } })
     }
 
     /// One round of the steps in the module's header. Returns the view in which the command may go on.
