@@ -42,7 +42,8 @@ pub(crate) async fn wait(client: &Client, subject: &Subject, patience: &mut Pati
     let reason = match late_nodes(client, subject, patience).await {
         Ok(late) if late.is_empty() => return None,
         Ok(late) => format!(
-            "these nodes or their proxies have not confirmed it yet: {}; 'gossipctl status' there shows a failed command of render",
+            "these nodes or their proxies have not confirmed it yet: {}; 'gossipctl status' there shows a failed command of render, \
+             and a render that was killed counts for a minute",
             node_names(client, &late).await
         ),
         Err(error) => format!("it is unknown which nodes have applied it: {error}"),
