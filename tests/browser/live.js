@@ -1,9 +1,12 @@
 // Starts the programs behind the live page, and opens the page.
+import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { programs, root } from "./browser.js";
 
@@ -31,7 +34,41 @@ export function workplace(test) {
   return { folder, serve, ui: async socket => (await serve("gossipctl", ["--socket", socket, "ui", "--listen", "127.0.0.1:0"], "\n")).url };
 }
 
-export const gossipctl = async (socket, ...words) => (await promisify(execFile)(join(programs, "gossipctl"), ["--socket", socket, ...words])).stdout;
+const gossipctl = async (socket, ...words) => (await promisify(execFile)(join(programs, "gossipctl"), ["--socket", socket, ...words])).stdout;
+
+// A cluster of `gossipd dev`, whose first node serves the page.
+export async function startCluster(context, nodes) {
+  const { folder, serve, ui } = workplace(context);
+  const dev = await serve("gossipd", ["dev", "--nodes", `${nodes}`, "--port", "0"], "Ctrl-C");
+  const home = join(folder, `gossipd-dev-${dev.pid}`);
+  const ctl = (node, ...words) => gossipctl(join(home, `${node}.sock`), ...words);
+  const headers = { Authorization: `Bearer ${new URL(dev.url).searchParams.get("token")}` };
+  const act = async (node, action) => assert.equal((await fetch(new URL(`/dev/${node}/${action}`, dev.url), { method: "POST", headers })).status, 200);
+
+  // Waits until the last entry about an object has this state.
+  async function recorded(what, state) {
+    for (const deadline = Date.now() + 120_000; Date.now() < deadline; await sleep(100)) {
+      const lines = (await ctl("node1", "history", "--format", "ndjson").catch(() => "")).split("\n").filter(Boolean);
+      if (lines.map(line => JSON.parse(line)).findLast(entry => entry.what === what && entry.kind !== "setting")?.state === state) return;
+    }
+    assert.fail(`the history lacks: ${what} ${state}`);
+  }
+
+  // Registers a service with a check. The result sets the status that the check gets.
+  async function addService(node, name, ...options) {
+    let status = 200;
+    const server = createServer((_, answer) => answer.writeHead(status).end()).listen(0, "127.0.0.1").unref();
+    await once(server, "listening");
+    const check = ["--check", `http://127.0.0.1:${server.address().port}/health`, "--check-interval", "200ms", "--check-timeout", "1m"];
+    await ctl(node, "endpoint", "add", name, ...check, ...options);
+    await recorded(`endpoint ${name}, ${node}`, "enabled");
+    return next => {
+      status = next;
+      return recorded(`endpoint ${name}, ${node}`, next === 200 ? "enabled" : "unhealthy");
+    };
+  }
+  return { ctl, act, recorded, addService, history: join(home, "node1/history"), url: await ui(join(home, "node1.sock")) };
+}
 
 // `faults` gets the errors of the page's scripts, and its requests to other hosts.
 export async function open(browser, url, faults, options = {}) {

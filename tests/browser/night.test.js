@@ -1,49 +1,12 @@
 // The live page after a night of real daemons: a crash, a failing check and a drain. It leaves screenshots in `target/screenshots`.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFileSync, readdirSync, writeFileSync } from "node:fs";
-import { createServer } from "node:http";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { launch } from "./browser.js";
-import { PHONE, gossipctl, open, screenshots, workplace } from "./live.js";
+import { PHONE, open, screenshots, startCluster } from "./live.js";
 
 const HOUR_MS = 3_600_000;
-
-// A cluster of `gossipd dev`, whose first node serves the page.
-async function startCluster(context) {
-  const { folder, serve, ui } = workplace(context);
-  const dev = await serve("gossipd", ["dev", "--nodes", "6", "--port", "0"], "Ctrl-C");
-  const home = join(folder, `gossipd-dev-${dev.pid}`);
-  const ctl = (node, ...words) => gossipctl(join(home, `${node}.sock`), ...words);
-  const headers = { Authorization: `Bearer ${new URL(dev.url).searchParams.get("token")}` };
-  const act = async (node, action) => assert.equal((await fetch(new URL(`/dev/${node}/${action}`, dev.url), { method: "POST", headers })).status, 200);
-
-  // Waits until the last entry about an object has this state.
-  async function recorded(what, state) {
-    for (const deadline = Date.now() + 120_000; Date.now() < deadline; await sleep(100)) {
-      const lines = (await ctl("node1", "history", "--format", "ndjson").catch(() => "")).split("\n").filter(Boolean);
-      if (lines.map(line => JSON.parse(line)).findLast(entry => entry.what === what && entry.kind !== "setting")?.state === state) return;
-    }
-    assert.fail(`the history lacks: ${what} ${state}`);
-  }
-
-  // Registers a service with a check. The result sets the status that the check gets.
-  async function addService(node, name, ...options) {
-    let status = 200;
-    const server = createServer((_, answer) => answer.writeHead(status).end()).listen(0, "127.0.0.1").unref();
-    await once(server, "listening");
-    const check = ["--check", `http://127.0.0.1:${server.address().port}/health`, "--check-interval", "200ms", "--check-timeout", "1m"];
-    await ctl(node, "endpoint", "add", name, ...check, ...options);
-    await recorded(`endpoint ${name}, ${node}`, "enabled");
-    return next => {
-      status = next;
-      return recorded(`endpoint ${name}, ${node}`, next === 200 ? "enabled" : "unhealthy");
-    };
-  }
-  return { ctl, act, recorded, addService, history: join(home, "node1/history"), url: await ui(join(home, "node1.sock")) };
-}
 
 // Plays each step, and then moves its entries so many hours back in the files of the stopped daemon.
 async function playEarlier({ act, recorded, history }, steps) {
@@ -101,7 +64,7 @@ const statesOf = strip => strip.locator("i").evaluateAll(pieces => pieces.map(pi
 const shows = async (strip, pattern) => assert.match((await statesOf(strip)).filter(state => state !== "suspect").join(" "), pattern);
 
 test("the page tells a night with a crash, a failing check and a drain", async context => {
-  const cluster = await startCluster(context);
+  const cluster = await startCluster(context, 6);
   const setStatusOfDb = await playNight(cluster);
   const browser = await launch();
   context.after(() => browser.close());
