@@ -67,10 +67,11 @@ export async function startCluster(context, nodes) {
       return recorded(`endpoint ${name}, ${node}`, next === 200 ? "enabled" : "unhealthy");
     };
   }
-  return { ctl, act, recorded, addService, history: join(home, "node1/history"), url: await ui(join(home, "node1.sock")) };
+  return { ctl, act, recorded, addService, history: join(home, "node1/history"), devUrl: dev.url, url: await ui(join(home, "node1.sock")) };
 }
 
 // `faults` gets the errors of the page's scripts, and its requests to other hosts.
+// In place of the browser, one of its contexts opens a further tab.
 export async function open(browser, url, faults, options = {}) {
   const page = await browser.newPage({ viewport: WIDE, locale: "en-GB", timezoneId: "UTC", ...options });
   page.setDefaultTimeout(120_000);

@@ -19,10 +19,10 @@ import { readModel } from "./model.js";
 import { networkSection, networkView } from "./networks.js";
 import { nodeSection, nodeView } from "./nodes.js";
 import { filterInput } from "./parts.js";
-import { pollSoon } from "./polls.js";
+import { pollSoon, whyOutdated } from "./polls.js";
 import { serviceSection, serviceView } from "./services.js";
 import { cluster, follow, hostname } from "./stream.js";
-import { troubleSection, troublesOf, verdictOf } from "./troubles.js";
+import { troubleSection, troublesOf, troublesOfPage, verdictOf } from "./troubles.js";
 import { zone } from "./words.js";
 
 const OVERVIEW_ROWS = 10;
@@ -54,6 +54,7 @@ function draw(hasNews) {
   const verdict = verdictOf(troubles);
   const isLost = !cluster.isLive && Boolean(cluster.loss);
   document.body.classList.toggle("lost", isLost);
+  document.body.classList.toggle("outdated-services", Boolean(whyOutdated("services")));
   document.title = plain([verdict, place.name, "gossipd"].filter(Boolean).join(" · "));
 
   render(byId("observer"), cluster.node && ["on ", quote(hostname(cluster.node))]);
@@ -63,7 +64,8 @@ function draw(hasNews) {
     return h("a", { href: href({ view }), "aria-current": isCurrent && "page" }, title, alarm);
   }));
   // Each view says that it shows the past.
-  const shown = place.view === "overview" ? troubleSection(troubles) : isLost && troubleSection(troubles.slice(0, 1));
+  const ofPage = troublesOfPage();
+  const shown = place.view === "overview" ? troubleSection(troubles) : ofPage.length > 0 && troubleSection(ofPage);
   const isEmpty = !cluster.node && !isLost;
   render(byId("view"), shown, isEmpty ? [] : VIEWS[place.view](model));
 }

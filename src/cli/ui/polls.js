@@ -9,14 +9,16 @@ import { cluster } from "./stream.js";
 const POLL_MS = 3000;
 const HISTORY_POLL_MS = 10_000;
 const PAUSE_MS_MIN = 300;
-// After a request, the page pauses so many times as long as the request took. So it takes a twentieth of the daemon's time at most.
+// After a request, the page pauses so many times as long as the request took, which spares the daemon of a large cluster.
+// The pause has a limit, because a slow answer may only have been delayed on its way.
 const PAUSE_FACTOR = 20;
-// A request that took longer has waited for a daemon that was away.
-const TOOK_MS_MAX = 3000;
+// The stream brings the changes of nodes and endpoints meanwhile, so their long answers can wait that long.
+const LONG_PAUSE_MS_MAX = 60_000;
 
 export const polled = {
   /** @type {Finding[] | null} */
   findings: null,
+  findingsAt: 0,
   /** @type {ServicesStatus | null} */
   services: null,
   servicesAt: 0,
@@ -28,12 +30,16 @@ export const polled = {
   processes: new Map(),
 };
 
+/** @type {Map<() => Promise<void>, { since: number, error: unknown }>} The tasks whose last call has failed. */
+const failures = new Map();
+
 /**
  * Calls `task` again and again. The returned function brings the next call forward.
  * @param {() => Promise<void>} task
  * @param {() => number} interval
+ * @param {number} pauseMsMax
  */
-function repeat(task, interval) {
+function repeat(task, interval, pauseMsMax) {
   let timer = 0;
   let pauseEnds = 0;
   let isWanted = false;
@@ -45,10 +51,16 @@ function repeat(task, interval) {
     timer = 0;
     isWanted = false;
     const begun = performance.now();
-    // The stream tells when the daemon does not answer.
-    const tookMs = await task().then(() => performance.now() - begun, () => 0);
-    const wasAway = tookMs > TOOK_MS_MAX && !cluster.isLive;
-    pauseEnds = performance.now() + Math.max(PAUSE_MS_MIN, wasAway ? 0 : Math.min(tookMs, TOOK_MS_MAX) * PAUSE_FACTOR);
+    let pauseMs = 0;
+    try {
+      await task();
+      failures.delete(task);
+      // Otherwise the request has waited for a daemon that was away.
+      if (cluster.isLive || !cluster.loss) pauseMs = Math.min((performance.now() - begun) * PAUSE_FACTOR, pauseMsMax);
+    } catch (error) {
+      failures.set(task, { since: failures.get(task)?.since ?? begun, error });
+    }
+    pauseEnds = performance.now() + Math.max(PAUSE_MS_MIN, pauseMs);
     redrawSoon();
     schedule();
   };
@@ -64,6 +76,7 @@ const json = async path => (await request(path)).json();
 
 async function pollFindings() {
   polled.findings = (await json("/v1/status")).findings;
+  polled.findingsAt = now();
 }
 
 async function pollServices() {
@@ -83,13 +96,24 @@ async function pollMembers() {
 }
 
 const hurried = [
-  ...[pollFindings, pollServices, pollProcesses].map(task => repeat(task, () => POLL_MS)),
-  repeat(reload, () => HISTORY_POLL_MS),
+  ...[pollFindings, pollServices, pollProcesses].map(task => repeat(task, () => POLL_MS, POLL_MS)),
+  repeat(reload, () => HISTORY_POLL_MS, LONG_PAUSE_MS_MAX),
 ];
 // The answer is long in a large cluster.
-repeat(pollMembers, () => POLL_MS + 10 * cluster.members.size);
+repeat(pollMembers, () => POLL_MS + 10 * cluster.members.size, LONG_PAUSE_MS_MAX);
 
 /** Something has happened that the answers depend on. */
 export function pollSoon() {
   hurried.forEach(hurry => hurry());
+}
+
+/**
+ * Why the findings or the states of services are out of date. A single quick failure, as in a restart of the daemon, does not count.
+ * Nor does the age of an answer, because a browser delays the timers of a hidden tab.
+ * @param {"findings" | "services"} topic
+ * @returns {unknown} The last error; `undefined`: they are up to date.
+ */
+export function whyOutdated(topic) {
+  const failure = failures.get(topic === "findings" ? pollFindings : pollServices);
+  return failure && performance.now() - failure.since >= POLL_MS ? failure.error : undefined;
 }

@@ -12,7 +12,7 @@ import { isImplied } from "./folding.js";
 import { countUntil, log } from "./log.js";
 import { inState } from "./model.js";
 import { badge, dotted, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
-import { polled } from "./polls.js";
+import { polled, whyOutdated } from "./polls.js";
 import { cluster, hostname } from "./stream.js";
 import { age, clock, counted, duration, number } from "./words.js";
 
@@ -56,6 +56,25 @@ function ofConnection() {
   const remedy = isDev ? "start or resume a node below" : "run 'systemctl status gossipd' on this machine; the page goes on when the daemon answers";
   return lost(`The daemon does not answer (${message}).`, remedy);
 }
+
+/**
+ * The stream can work while other requests fail.
+ * @param {"findings" | "services"} topic
+ * @param {string} subject
+ * @param {number} answeredAt 0: there was no answer.
+ * @returns {Trouble[]}
+ */
+function ofOutdated(topic, subject, answeredAt) {
+  const error = whyOutdated(topic);
+  if (!cluster.isLive || !error) return [];
+  const title = () => [`${subject} are ${answeredAt ? "out of date" : "not known"}`];
+  const detail = () => [answeredAt > 0 && `This page shows those of ${clock(answeredAt)}. `, "The last request has failed: ", quote(messageOf(error))];
+  return [{ key: `outdated ${topic}`, severity: "warning", title, detail, remedy: "run 'gossipctl status' on this machine", since: NaN }];
+}
+
+/** What the page itself does not know. Each view shows it. */
+export const troublesOfPage = () =>
+  [...ofConnection(), ...ofOutdated("services", "The states of services", polled.servicesAt), ...ofOutdated("findings", "The findings", polled.findingsAt)];
 
 /** @param {string | null} code */
 const findingOf = code => polled.findings?.find(finding => finding.code === code);
@@ -179,7 +198,7 @@ export function troublesOf(model) {
 
   const all = [...ofServices(model.services), ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
   all.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) || (b.since || 0) - (a.since || 0));
-  return [...ofConnection(), ...all];
+  return [...troublesOfPage(), ...all];
 }
 
 /**

@@ -1,0 +1,74 @@
+// The live page when answers are late or lost, when several operators or tabs work at once, and when its own node fails.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { launch } from "./browser.js";
+import { WIDE, open, startCluster } from "./live.js";
+
+const browser = await launch();
+after(() => browser.close());
+
+// A test with a cluster of its own. `openTab` opens the page of `gossipctl ui` on node1, the manager, unless it gets another address.
+function story(name, nodes, play) {
+  test(name, async context => {
+    const tabs = await browser.newContext({ viewport: WIDE, locale: "en-GB", timezoneId: "UTC" });
+    context.after(() => tabs.close());
+    const cluster = await startCluster(context, nodes);
+    const faults = [];
+    const openTab = async (url = cluster.url) => {
+      const page = await open(tabs, url, faults);
+      await page.locator("#nodes tbody tr").nth(nodes - 1).waitFor();
+      return page;
+    };
+    const availabilities = async () => {
+      const members = JSON.parse(await cluster.ctl("node1", "node", "ls", "--format", "json"));
+      return Object.fromEntries(members.map(member => [member.hostname, member.availability]));
+    };
+    await play({ ...cluster, openTab, availabilities });
+    assert.deepEqual(faults, []);
+  });
+}
+
+const addWeb = (ctl, node) => ctl(node, "endpoint", "add", "web", "--port", "80", "--wait");
+
+story("a service is shown as down soon after one slow answer", 2, async ({ ctl, act, recorded, openTab }) => {
+  await addWeb(ctl, "node2");
+  const page = await openTab();
+  await page.locator("#services").getByText("1 ready").waitFor();
+  await new Promise(done => page.route("**/v1/status/services", async route => {
+    await sleep(2500);
+    done(await route.continue());
+  }, { times: 1 }));
+  await act("node2", "kill");
+  await recorded("node node2", "down");
+
+  // The page asks for the members at a steady rate. So their count is a clock that a busy machine slows down, too.
+  let rounds = 0;
+  page.on("request", request => { if (request.url().endsWith("/v1/members")) rounds += 1; });
+  await page.locator("#troubles").getByText("Service web is down").waitFor();
+  assert.ok(rounds <= 4, `after ${rounds} rounds`);
+});
+
+story("states that are out of date are marked in each view, until an answer arrives", 1, async ({ ctl, openTab }) => {
+  await addWeb(ctl, "node1");
+  const page = await openTab();
+  await page.locator("#services").getByText("1 ready").waitFor();
+  const colourOf = selector => page.locator(selector).first().evaluate(element => getComputedStyle(element).color);
+  const isGrey = async () => await colourOf("#services td .state") === await colourOf("#services td .dim");
+
+  await page.route("**/v1/status/services", () => {});
+  const mark = page.locator("#troubles").getByText("The states of services are out of date");
+  await mark.waitFor();
+  assert.match(await page.locator("#troubles").innerText(), /This page shows those of \d+:\d+:\d+/);
+  assert.ok(await isGrey());
+  await page.getByRole("link", { name: "web", exact: true }).first().click();
+  await page.locator("#subject").waitFor();
+  assert.ok(await mark.isVisible());
+
+  await page.getByRole("link", { name: "Overview" }).click();
+  await page.unrouteAll();
+  await page.route("**/v1/status", route => route.abort());
+  await page.locator("#troubles").getByText("The findings are out of date").waitFor();
+  await mark.waitFor({ state: "detached" });
+  assert.ok(!await isGrey());
+});
