@@ -72,3 +72,26 @@ story("states that are out of date are marked in each view, until an answer arri
   await mark.waitFor({ state: "detached" });
   assert.ok(!await isGrey());
 });
+
+async function drain(page, node) {
+  await page.getByRole("button", { name: `Drain ${node}` }).click();
+  await page.getByRole("button", { name: "Drain", exact: true }).click();
+}
+
+const noticeOf = page => page.locator("#notice span").innerText();
+
+story("more tabs than a browser has connections all follow the cluster, and can drain", 3, async ({ ctl, act, openTab }) => {
+  await addWeb(ctl, "node3");
+  const pages = [];
+  while (pages.length < 7) pages.push(await openTab());
+  await drain(pages[0], "node2");
+  assert.equal(await noticeOf(pages[0]), "node2 is now set to drain.");
+
+  await act("node3", "kill");
+  for (const page of pages) {
+    await page.locator("#troubles").getByText("Service web is down").waitFor();
+    await page.locator("#nodes").getByText("1 down").waitFor();
+    await page.locator("#nodes").getByText("1 drained").waitFor();
+    assert.doesNotMatch(await page.locator("#events").innerText(), /Gap on this page/);
+  }
+});

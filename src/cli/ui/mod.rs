@@ -60,7 +60,7 @@ const FILES: &[(&str, &str)] = files![
 ];
 /// Longest body of a request of the page, in bytes.
 const BODY_BYTES_MAX: usize = 4_096;
-/// Connections at the same time, at most. A browser opens six for each page.
+/// Connections at the same time, at most. A browser opens six, for all its tabs.
 const CONNECTIONS_MAX: usize = 64;
 
 type Body = Either<Full<Bytes>, Incoming>;

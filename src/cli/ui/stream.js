@@ -1,10 +1,22 @@
 // What the page knows of the cluster. `follow` reads the daemon's event stream, and goes on after each loss.
+//
+// All tabs of a browser share six connections to a server, and a stream occupies one. So only the tab that was last opened or shown
+// keeps its stream open. The others resume theirs once a second, and close it when they have caught up.
 
 /** @import { Attachment, Conflict, Endpoint, Line, Member } from "./types.js" */
 import { Refusal, SILENCE_MS, now, request, statusOf } from "./api.js";
 
 const WATCH = "/v1/watch?topics=members,networks,endpoints,conflicts&heartbeat=2s";
 const RETRY_MS = 300;
+const CATCH_UP_MS = 1000;
+
+const otherTabs = new BroadcastChannel("stream");
+let keepsStream = false;
+
+function claimStream() {
+  keepsStream = !document.hidden;
+  if (keepsStream) otherTabs.postMessage("claimed");
+}
 
 /**
  * The key of an endpoint, which is also its id in the history.
@@ -57,9 +69,14 @@ export const hostname = id => cluster.members.get(id)?.hostname ?? id;
 
 /** @param {Listener} listener */
 export async function follow(listener) {
+  otherTabs.onmessage = () => { keepsStream = false; };
+  document.addEventListener("visibilitychange", claimStream);
+  claimStream();
+
   for (;;) {
     const abort = new AbortController();
     let timer = 0;
+    let hasCaughtUp = false;
     const heard = () => {
       clearTimeout(timer);
       timer = window.setTimeout(() => abort.abort(new Refusal(504, `nothing heard for ${SILENCE_MS / 1000} s`)), SILENCE_MS);
@@ -73,6 +90,8 @@ export async function follow(listener) {
         lines.forEach(apply);
         if (cluster.isLive) cluster.heardAt = now();
         listener.changed();
+        hasCaughtUp ||= lines.some(line => line.type === "synced");
+        if (hasCaughtUp && !keepsStream) break;
       }
     } catch (error) {
       // The daemon does not have the changes since then, or another daemon answers.
@@ -81,10 +100,10 @@ export async function follow(listener) {
       listener.changed();
     } finally {
       clearTimeout(timer);
-      // Otherwise the browser keeps the connection, and has six.
+      // Otherwise the browser keeps the connection.
       abort.abort();
     }
-    await new Promise(done => setTimeout(done, RETRY_MS));
+    await new Promise(done => setTimeout(done, hasCaughtUp && !keepsStream ? CATCH_UP_MS : RETRY_MS));
   }
 }
 
