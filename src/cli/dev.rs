@@ -412,6 +412,10 @@ async fn supervise(
             Ok(Some(DevRequest::List(reply))) => {
                 let _ = reply.send(nodes.iter().map(|node| (node.name.clone(), node.state())).collect());
             }
+            Ok(Some(DevRequest::Socket(name, reply))) => {
+                let node = nodes.iter().find(|node| node.name == name && node.state() == ProcessState::Running);
+                let _ = reply.send(node.map(|node| node.socket.clone()));
+            }
             Ok(None) | Err(_) => {}
         }
         for node in nodes.iter_mut().filter(|node| !node.is_gone) {

@@ -46,9 +46,9 @@ export async function startCluster(context, nodes) {
   const act = async (node, action) => assert.equal((await fetch(new URL(`/dev/${node}/${action}`, dev.url), { method: "POST", headers })).status, 200);
 
   // Waits until the last entry about an object has this state.
-  async function recorded(what, state) {
+  async function recorded(what, state, recorder = "node1") {
     for (const deadline = Date.now() + 120_000; Date.now() < deadline; await sleep(100)) {
-      const lines = (await ctl("node1", "history", "--format", "ndjson").catch(() => "")).split("\n").filter(Boolean);
+      const lines = (await ctl(recorder, "history", "--format", "ndjson").catch(() => "")).split("\n").filter(Boolean);
       if (lines.map(line => JSON.parse(line)).findLast(entry => entry.what === what && entry.kind !== "setting")?.state === state) return;
     }
     assert.fail(`the history lacks: ${what} ${state}`);

@@ -95,3 +95,30 @@ story("more tabs than a browser has connections all follow the cluster, and can 
     assert.doesNotMatch(await page.locator("#events").innerText(), /Gap on this page/);
   }
 });
+
+story("the page of gossipd dev keeps the history of its node when an earlier node returns", 3, async ({ ctl, act, recorded, openTab, devUrl }) => {
+  for (const node of ["node1", "node2"]) await addWeb(ctl, node);
+  await recorded("history", "begins", "node3");
+  const page = await openTab(devUrl);
+  await page.getByRole("link", { name: "Events", exact: true }).click();
+  const events = page.locator("#events");
+  // Two failures within a moment are one event.
+  const outageOf = node => events.locator(".what > :first-child", { hasText: new RegExp(`${node}.* down`) }).first();
+  for (const node of ["node2", "node1"]) {
+    await act(node, "kill");
+    await outageOf(node).waitFor();
+  }
+  await events.getByText("Service web has no usable endpoint").waitFor();
+
+  for (const node of ["node1", "node2"]) await act(node, "start");
+  await recorded("this node", "gone");
+  // Only the history has the writes of registers.
+  await ctl("node1", "register", "set", "release", "41");
+  await events.getByText("Register release is set").waitFor();
+  assert.equal(await page.locator("#observer").innerText(), "on node3");
+  assert.doesNotMatch(await events.innerText(), /Gap on node3: gossipd did not run/);
+  for (const outage of [outageOf("node1"), outageOf("node2"), events.getByText("web has no usable endpoint")]) assert.ok(await outage.isVisible());
+
+  await page.reload();
+  await events.getByText("Gap on node1: gossipd did not run").waitFor();
+});

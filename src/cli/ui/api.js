@@ -7,12 +7,24 @@ const SKEW_MS_MIN = 5000;
 
 const token = new URLSearchParams(location.search).get("token");
 let skewMs = 0;
+let observer = "";
 
 /** Whether the server is `gossipd dev`. */
 export const isDev = document.body.dataset.dev === "true";
 
 /** The time on the machine of the daemon, which the browser may reach through a tunnel. */
 export const now = () => Date.now() + skewMs;
+
+/**
+ * `gossipd dev` has several daemons, each with its own view and history. From now on, only this one answers. If it does not run, the answer is 410.
+ * @param {string} name
+ */
+export function askOnly(name) {
+  if (isDev) observer = name;
+}
+
+/** The name of that node. Empty: there is only one daemon, or none has answered yet. */
+export const askedNode = () => observer;
 
 /** An error of the daemon, or of the way to it. */
 export class Refusal extends Error {
@@ -36,9 +48,10 @@ export const statusOf = error => error instanceof Refusal ? error.status : undef
  * Returns the answer, or throws a `Refusal` with the words of the daemon.
  * @param {string} path
  * @param {RequestInit} options
+ * @param {string} node Of `gossipd dev`. Empty: the first one that runs.
  */
-export async function request(path, options = {}) {
-  const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
+export async function request(path, options = {}, node = observer) {
+  const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json", ...node && { "Gossipd-Node": node } };
   const sent = Date.now();
   const answer = await fetch(path, { signal: AbortSignal.timeout(SILENCE_MS), ...options, headers }).catch(error => {
     throw error instanceof Refusal ? error : new Refusal(0, messageOf(error));

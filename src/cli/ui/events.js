@@ -8,7 +8,7 @@ import { SPANS, href, place } from "./address.js";
 import { now } from "./api.js";
 import { h, quote } from "./dom.js";
 import { fold } from "./folding.js";
-import { countUntil, log } from "./log.js";
+import { PAGE_GAP, countUntil, log } from "./log.js";
 import { PAGE_ROWS, dotted, filtered, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { cluster, hostname } from "./stream.js";
 import { isStart } from "./timeline.js";
@@ -49,9 +49,9 @@ export const nodeIdOf = ({ kind, id, node }) => node ? id.split("/")[kind === "e
  * @returns {Part[]}
  */
 function subject(entry) {
-  const { kind, what, node, services: [service] = [] } = entry;
+  const { kind, id, what, node, services: [service] = [] } = entry;
   if (kind === "service") return [link("service", service)];
-  if (kind === "gap") return [`Gap on ${what === "this node" ? hostname(cluster.node) : what}`];
+  if (kind === "gap") return [`Gap on ${id === PAGE_GAP ? what : log.recorder || hostname(cluster.node)}`];
   if (!node) return [quote(what.replace(/^./, letter => letter.toUpperCase()))];
   const owner = nodeLink(nodeIdOf(entry), node);
   if (kind !== "endpoint") return [owner, quote(what.slice(`node ${node}`.length))];

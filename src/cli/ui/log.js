@@ -2,7 +2,7 @@
 
 /** @import { Entry, Line } from "./types.js" */
 import { fitSpan } from "./address.js";
-import { messageOf, now, request } from "./api.js";
+import { askedNode, messageOf, now, request } from "./api.js";
 import { stepsOf } from "./changes.js";
 
 const HISTORY = "/v1/history?since=24h";
@@ -11,6 +11,9 @@ const HISTORY_WAIT_MS = 60_000;
 const HELD_BACK_MS = 70_000;
 // Changes of the stream that are kept, at most. Without a history, the older half is forgotten then.
 const LIVE_MAX = 20_000;
+
+/** The id of the gaps in which the page had no connection. All other gaps are the daemon's. */
+export const PAGE_GAP = "gap/page";
 
 export const log = {
   /** @type {Entry[]} By time. The first ones are the states from before the day. */
@@ -24,6 +27,8 @@ export const log = {
   /** Changes of nodes are known from this time on. */
   nodesFrom: Infinity,
   endpointsFrom: Infinity,
+  /** The node of `gossipd dev` that has recorded the history. Empty: the node of the stream. */
+  recorder: "",
   /** Why the history is not available. */
   error: "",
 };
@@ -80,12 +85,14 @@ function rebuild() {
 /** Reads the history again. */
 export async function reload() {
   const asked = now();
+  const recorder = askedNode();
   const options = { signal: AbortSignal.timeout(HISTORY_WAIT_MS) };
   try {
     const answer = await request(`${HISTORY}&initial=true`, options);
     const lines = (await answer.text()).split("\n").filter(Boolean).map(line => JSON.parse(line));
     recorded = lines.map(line => Object.assign(line, { at: Date.parse(line.time) || -Infinity }));
     if (!recorded.some(isUnwritten)) live = live.filter(({ expires }) => expires > asked);
+    log.recorder = recorder;
     log.error = "";
   } catch (error) {
     log.error = messageOf(error);
@@ -127,7 +134,7 @@ export function noteChange(change) {
 export function noteSnapshot(missedSince) {
   liveFrom = Math.min(liveFrom, now());
   if (missedSince) {
-    const gap = { kind: "gap", id: "gap/page", what: "this page" };
+    const gap = { kind: "gap", id: PAGE_GAP, what: "this page" };
     const entries = [{ ...gap, state: "no connection", trouble: true, at: missedSince }, { ...gap, state: "gone", at: now() }];
     live = [...live.map(({ entry }) => entry), ...entries].map(entry => ({ entry, expires: now() }));
   }

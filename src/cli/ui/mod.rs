@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -62,6 +62,8 @@ const FILES: &[(&str, &str)] = files![
 const BODY_BYTES_MAX: usize = 4_096;
 /// Connections at the same time, at most. A browser opens six, for all its tabs.
 const CONNECTIONS_MAX: usize = 64;
+/// Names the node of `gossipd dev` that has to answer. Without it, a page would mix the views and histories of several nodes.
+const NODE_HEADER: &str = "gossipd-node";
 
 type Body = Either<Full<Bytes>, Incoming>;
 
@@ -109,6 +111,8 @@ pub enum DevRequest {
     Act(String, NodeAction, oneshot::Sender<Result<(), String>>),
     /// All nodes, by name. The page offers their buttons also while no daemon answers.
     List(oneshot::Sender<BTreeMap<String, ProcessState>>),
+    /// The socket of the node with this name. `None`: the node has ended, or hangs.
+    Socket(String, oneshot::Sender<Option<PathBuf>>),
 }
 
 /// The server of the page.
@@ -116,7 +120,7 @@ pub struct Ui {
     listener: TcpListener,
     addr: SocketAddr,
     token: String,
-    /// The socket of a daemon that answers.
+    /// The socket of a daemon that answers, for requests that name no node.
     socket: Box<dyn Fn() -> PathBuf + Send + Sync>,
     /// Leads to `gossipd dev`.
     dev: Option<mpsc::Sender<DevRequest>>,
@@ -191,8 +195,18 @@ impl Ui {
         if head.method == Method::POST && !changes_availability(&body) {
             return Err(text(StatusCode::FORBIDDEN, "the page changes the availability of nodes only"));
         }
+        let socket = self.socket_of(head.headers.get(NODE_HEADER)).await;
+        let socket = socket.ok_or_else(|| text(StatusCode::GONE, "the node of this page does not run"))?;
         let request = Request::from_parts(head, Full::new(body));
-        self.forward(request).await.map_err(|error| text(StatusCode::BAD_GATEWAY, &error))
+        Self::forward(&socket, request).await.map_err(|error| text(StatusCode::BAD_GATEWAY, &error))
+    }
+
+    /// The socket for a request with this [`NODE_HEADER`]. `None`: that node does not run.
+    async fn socket_of(&self, node: Option<&HeaderValue>) -> Option<PathBuf> {
+        let (Some(dev), Some(node)) = (&self.dev, node) else { return Some((self.socket)()) };
+        let (reply, socket) = oneshot::channel();
+        dev.send(DevRequest::Socket(node.to_str().ok()?.to_owned(), reply)).await.ok()?;
+        socket.await.ok()?
     }
 
     fn is_known_host(&self, host: Option<&HeaderValue>) -> bool {
@@ -254,9 +268,8 @@ impl Ui {
     }
 
     /// Forwards a request to the daemon, and its answer to the browser.
-    async fn forward(&self, request: Request<Full<Bytes>>) -> Result<Response<Body>, String> {
-        let stream =
-            UnixStream::connect((self.socket)()).await.map_err(|error| format!("no daemon answers: {error}"))?;
+    async fn forward(socket: &Path, request: Request<Full<Bytes>>) -> Result<Response<Body>, String> {
+        let stream = UnixStream::connect(socket).await.map_err(|error| format!("no daemon answers: {error}"))?;
         let (mut sender, connection) =
             client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         // Ends with the answer, or when the browser hangs up.

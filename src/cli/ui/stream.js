@@ -4,7 +4,7 @@
 // keeps its stream open. The others resume theirs once a second, and close it when they have caught up.
 
 /** @import { Attachment, Conflict, Endpoint, Line, Member } from "./types.js" */
-import { Refusal, SILENCE_MS, now, request, statusOf } from "./api.js";
+import { Refusal, SILENCE_MS, askOnly, now, request, statusOf } from "./api.js";
 
 const WATCH = "/v1/watch?topics=members,networks,endpoints,conflicts&heartbeat=2s";
 const RETRY_MS = 300;
@@ -83,7 +83,9 @@ export async function follow(listener) {
     };
     try {
       heard();
-      const answer = await request(WATCH + (cluster.revision ? `&since=${cluster.revision}` : ""), { signal: abort.signal });
+      const options = { signal: abort.signal };
+      // Any daemon can send a snapshot.
+      const answer = await (cluster.revision ? request(`${WATCH}&since=${cluster.revision}`, options) : request(WATCH, options, ""));
       const apply = lineReader(listener);
       for await (const lines of linesOf(answer)) {
         heard();
@@ -151,6 +153,7 @@ function lineReader(listener) {
       listener.happened(line);
     } else if (line.type === "synced") {
       Object.assign(cluster, lists, { node, isLive: true });
+      askOnly(hostname(node));
       if (!isResumed) listener.restarted(missedSince);
     }
     if (line.type === "lagged") cluster.revision = 0;
