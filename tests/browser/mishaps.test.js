@@ -122,3 +122,20 @@ story("the page of gossipd dev keeps the history of its node when an earlier nod
   await page.reload();
   await events.getByText("Gap on node1: gossipd did not run").waitFor();
 });
+
+story("a double-click on Pause changes one node, although the rows move", 3, async ({ openTab, availabilities }) => {
+  const page = await openTab();
+  await page.getByText("sees no problem").waitFor();
+  const updates = [];
+  page.on("request", request => request.method() === "POST" && updates.push(request.url()));
+  await page.getByRole("button", { name: "Pause node3" }).click();
+  await page.locator("#nodes tbody tr:first-child").getByText("node3").waitFor();
+  assert.equal(await page.locator("button:hover").getAttribute("aria-label"), "Pause node2");
+  await page.mouse.down({ clickCount: 2 });
+  await page.mouse.up({ clickCount: 2 });
+
+  // A request of that click would precede the next poll.
+  await page.waitForResponse("**/v1/members");
+  assert.equal(updates.length, 1);
+  assert.deepEqual(await availabilities(), { node1: "active", node2: "active", node3: "pause" });
+});

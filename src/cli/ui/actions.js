@@ -19,6 +19,14 @@ const clicks = new Map();
 /** @type {Element | null} Gets the focus back when the notice closes. */
 let before = null;
 
+// A click sorts the rows anew, changes its button, or opens or closes the dialog. The second half of a double-click would hit whatever is there now.
+addEventListener("click", event => {
+  if (event.detail > 1 && event.target instanceof Element && event.target.closest(".buttons button, #notice button")) {
+    event.preventDefault();
+    event.stopPropagation();
+  }
+}, { capture: true });
+
 /**
  * The click that has made a node fail at this time.
  * @param {string} name
