@@ -139,3 +139,30 @@ story("a double-click on Pause changes one node, although the rows move", 3, asy
   assert.equal(updates.length, 1);
   assert.deepEqual(await availabilities(), { node1: "active", node2: "active", node3: "pause" });
 });
+
+story("Undo applies only to its own change", 2, async ({ ctl, openTab, availabilities }) => {
+  const page = await openTab();
+  const undo = async () => {
+    const notice = await noticeOf(page);
+    await page.getByRole("button", { name: "Undo" }).click();
+    await page.getByText(notice).waitFor({ state: "detached" });
+  };
+  await page.getByRole("button", { name: "Pause node2" }).click();
+  await page.getByText("node2 is now set to pause.").waitFor();
+  await ctl("node1", "node", "drain", "node2");
+  await undo();
+  assert.equal((await availabilities()).node2, "drain");
+  assert.equal(await noticeOf(page), "Nothing was undone: node2 was set to drain by node1 after your change.");
+
+  // A change from the time of the dialog survives, too.
+  await ctl("node1", "node", "activate", "node2");
+  await page.getByRole("button", { name: "Drain node2" }).click();
+  await ctl("node1", "node", "update", "--availability", "pause", "--reason", "new fan", "node2");
+  await page.locator("#nodes").getByText("new fan").waitFor();
+  await page.getByRole("button", { name: "Drain", exact: true }).click();
+  await page.locator("#nodes").getByText("1 drained").waitFor();
+  await page.getByText("node2 is now set to drain.").waitFor();
+  await undo();
+  assert.equal((await availabilities()).node2, "pause");
+  await page.locator("#nodes").getByText("new fan").waitFor();
+});

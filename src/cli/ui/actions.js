@@ -2,11 +2,12 @@
 
 /** @import { Member } from "./types.js" */
 import { messageOf, now, request } from "./api.js";
+import { availabilitySetting } from "./changes.js";
 import { byId, h, plain, quote, render } from "./dom.js";
 import { inState, readModel } from "./model.js";
 import { listOf } from "./parts.js";
 import { pollSoon, polled } from "./polls.js";
-import { cluster } from "./stream.js";
+import { cluster, hostname } from "./stream.js";
 
 // A later verdict is not the result of the click.
 const DETECTION_MS_MAX = 30_000;
@@ -40,16 +41,16 @@ export function lastClick(name, at) {
 /**
  * Tells the outcome of a click.
  * @param {string} text
- * @param {(() => void) | null} undo
+ * @param {(() => void) | null} onUndo
  */
-function say(text, undo = null) {
+function say(text, onUndo = null) {
   const notice = byId("notice");
   if (!notice.contains(document.activeElement)) before = document.activeElement;
   const close = () => {
     render(notice);
     (before instanceof HTMLElement && before.isConnected ? before : byId("view")).focus();
   };
-  render(notice, h("div", {}, h("span", {}, text), undo && h("button", { onclick: undo }, "Undo"), h("button", { onclick: close }, "Close")));
+  render(notice, h("div", {}, h("span", {}, text), onUndo && h("button", { onclick: onUndo }, "Undo"), h("button", { onclick: close }, "Close")));
 }
 
 /** @param {Member} member */
@@ -74,16 +75,41 @@ function onlyServedBy(member) {
 /**
  * @param {Member} member
  * @param {string} availability
+ * @param {string | null} [reason]
  */
-async function setAvailability(member, availability, reason = "") {
-  const former = member.availability ?? "active";
+async function setAvailability(member, availability, reason) {
+  // The node may have changed while the dialog was open.
+  const before = cluster.members.get(member.id) ?? member;
+  const former = before.availability ?? "active";
   try {
-    await request(`/v1/members/${member.id}/update`, { method: "POST", body: JSON.stringify({ availability, reason: reason || undefined }) });
+    const answer = await request(`/v1/members/${member.id}/update`, { method: "POST", body: JSON.stringify({ availability, reason: reason || undefined }) });
+    /** @type {Member} */
+    const changed = (await answer.json()).member;
     const canUndo = availability !== "active" && isOfManager();
-    say(`${nameOf(member)} is now set to ${availability}.`, canUndo ? () => setAvailability({ ...member, availability }, former) : null);
+    say(`${nameOf(member)} is now set to ${availability}.`, canUndo ? () => undo(before, changed) : null);
   } catch (error) {
     say(`${nameOf(member)} is still set to ${former}: ${messageOf(error)}`);
   }
+}
+
+/**
+ * Restores the former availability, unless it was set again since the change. The daemon is asked, because the stream can be behind.
+ * @param {Member} before
+ * @param {Member} changed
+ */
+async function undo(before, changed) {
+  try {
+    /** @type {Member[]} */
+    const members = (await (await request("/v1/members")).json()).members;
+    const setting = availabilitySetting(members.find(({ id }) => id === changed.id) ?? null);
+    if (!setting) return say(`Nothing was undone: ${nameOf(changed)} is no longer listed.`);
+    if (setting.version_string !== availabilitySetting(changed)?.version_string) {
+      return say(`Nothing was undone: ${nameOf(changed)} was set to ${setting.value} by ${hostname(setting.by)} after your change.`);
+    }
+  } catch (error) {
+    return say(`Nothing was undone: ${messageOf(error)}`, () => undo(before, changed));
+  }
+  await setAvailability(changed, before.availability ?? "active", availabilitySetting(before)?.reason);
 }
 
 /** @param {Member} member */
