@@ -166,3 +166,19 @@ story("Undo applies only to its own change", 2, async ({ ctl, openTab, availabil
   assert.equal((await availabilities()).node2, "pause");
   await page.locator("#nodes").getByText("new fan").waitFor();
 });
+
+story("a drain without an answer has an unknown result, and a refused one has none", 2, async ({ act, openTab }) => {
+  const page = await openTab();
+  await page.route("**/update", route => route.continue({ postData: JSON.stringify({ availability: "nonsense" }) }), { times: 1 });
+  await drain(page, "node2");
+  const refusal = await noticeOf(page);
+  await page.getByRole("button", { name: "Close" }).click();
+
+  await act("node1", "pause");
+  await drain(page, "node2");
+  const silence = await noticeOf(page);
+  await act("node1", "resume");
+  assert.match(silence, /^The result is not known/);
+  assert.match(refusal, /^node2 was not set to drain: /);
+  await page.locator("#events").getByText("node2 is drained").waitFor();
+});

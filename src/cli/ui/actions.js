@@ -1,7 +1,7 @@
 // The buttons of a node, and what they do.
 
 /** @import { Member } from "./types.js" */
-import { messageOf, now, request } from "./api.js";
+import { messageOf, now, request, statusOf } from "./api.js";
 import { availabilitySetting } from "./changes.js";
 import { byId, h, plain, quote, render } from "./dom.js";
 import { inState, readModel } from "./model.js";
@@ -80,7 +80,6 @@ function onlyServedBy(member) {
 async function setAvailability(member, availability, reason) {
   // The node may have changed while the dialog was open.
   const before = cluster.members.get(member.id) ?? member;
-  const former = before.availability ?? "active";
   try {
     const answer = await request(`/v1/members/${member.id}/update`, { method: "POST", body: JSON.stringify({ availability, reason: reason || undefined }) });
     /** @type {Member} */
@@ -88,7 +87,10 @@ async function setAvailability(member, availability, reason) {
     const canUndo = availability !== "active" && isOfManager();
     say(`${nameOf(member)} is now set to ${availability}.`, canUndo ? () => undo(before, changed) : null);
   } catch (error) {
-    say(`${nameOf(member)} is still set to ${former}: ${messageOf(error)}`);
+    // Only a refusal proves that nothing has changed. The daemon finishes a request even if its client has given up.
+    const status = statusOf(error) ?? 0;
+    if (status >= 400 && status < 500) say(`${nameOf(member)} was not set to ${availability}: ${messageOf(error)}`);
+    else say(`The result is not known (${messageOf(error)}). ${nameOf(member)} may be set to ${availability} now or later, so check its state.`);
   }
 }
 
