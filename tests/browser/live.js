@@ -67,7 +67,9 @@ export async function startCluster(context, nodes) {
       return recorded(`endpoint ${name}, ${node}`, next === 200 ? "enabled" : "unhealthy");
     };
   }
-  return { ctl, act, recorded, addService, history: join(home, "node1/history"), devUrl: dev.url, url: await ui(join(home, "node1.sock")) };
+
+  const urlOf = node => ui(join(home, `${node}.sock`));
+  return { ctl, act, recorded, addService, history: join(home, "node1/history"), devUrl: dev.url, urlOf, url: await urlOf("node1") };
 }
 
 // `faults` gets the errors of the page's scripts, and its requests to other hosts.

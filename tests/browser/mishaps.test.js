@@ -182,3 +182,16 @@ story("a drain without an answer has an unknown result, and a refused one has no
   assert.match(refusal, /^node2 was not set to drain: /);
   await page.locator("#events").getByText("node2 is drained").waitFor();
 });
+
+story("a service that is down comes before a later problem of the cluster", 4, async ({ ctl, act, openTab, urlOf }) => {
+  await addWeb(ctl, "node2");
+  const page = await openTab(await urlOf("node3"));
+  await act("node2", "kill");
+  await page.locator("#troubles").getByText("Service web is down").waitFor();
+  await act("node1", "kill");
+  // The order can depend on the start of the finding, which the history brings later.
+  await page.locator("#troubles li", { has: page.locator("h3", { hasText: "no manager is reachable" }) }).locator(".since").waitFor();
+  const [first, second] = await page.locator("#troubles h3").allInnerTexts();
+  assert.equal(first, "Service web is down");
+  assert.match(second, /^No manager is reachable/);
+});

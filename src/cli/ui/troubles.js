@@ -34,6 +34,7 @@ const SEVERITIES = ["problem", "warning", "note"];
  * @property {() => Part[]} [detail]
  * @property {string} [remedy]
  * @property {number} since `NaN`: not known.
+ * @property {boolean} [isOutage] A service does not answer its users.
  */
 
 /**
@@ -132,7 +133,7 @@ export function ofService({ name, instances, rows, gone, registered }) {
     const title = titled(isOfUpdate ? `: its update is ${row.state}` : ` is ${row.state}`);
     const remedy = cause ? `see the finding "${cause.what}"` : row.remedy;
     const since = (registered?.state === "down" && unusableSince) || ago(row.for_s);
-    return { key: `${row.state} ${name}`, severity, title, detail: () => [quote(row.what)], remedy, since };
+    return { key: `${row.state} ${name}`, severity, title, detail: () => [quote(row.what)], remedy, since, isOutage: row.state === "down" };
   });
   if (gone) {
     const since = unusableSince || ago(gone.for_s);
@@ -185,7 +186,7 @@ function ofFinding({ code, severity, what, remedy }) {
 }
 
 /**
- * All troubles: the worst first, and among them the latest.
+ * All troubles: outages first, then by severity, and among equals the latest first.
  * @param {Model} model
  */
 export function troublesOf(model) {
@@ -197,7 +198,8 @@ export function troublesOf(model) {
   const findings = (polled.findings ?? []).filter(finding => !isTold(finding));
 
   const all = [...ofServices(model.services), ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
-  all.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) || (b.since || 0) - (a.since || 0));
+  const rank = (/** @type {Trouble} */ { isOutage, severity }) => isOutage ? -1 : SEVERITIES.indexOf(severity);
+  all.sort((a, b) => rank(a) - rank(b) || (b.since || 0) - (a.since || 0));
   return [...troublesOfPage(), ...all];
 }
 
