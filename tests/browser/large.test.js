@@ -138,6 +138,17 @@ test("the page of a large cluster", async context => {
     await page.getByRole("searchbox").fill("");
   });
 
+  await context.test("the filter finds the events of one object in a whole day", async () => {
+    await page.goto(`${url}#events`);
+    for (const [filter, found] of [["node8 is down", "node8 is down"], ["are down 2 times", "node7, node8, node9 are down"], ["service0 node3 unhealthy", "service0 on node3 is unhealthy"]]) {
+      await page.getByRole("searchbox").fill(filter);
+      await page.getByText(`matches the filter "${filter}"`).waitFor();
+      assert.deepEqual(await page.locator("#events .what > :first-child").allInnerTexts(), [found]);
+    }
+    context.diagnostic(`filtered events: drawn in ${Math.round(await page.evaluate(() => globalThis.drawn))} ms`);
+    await page.getByRole("searchbox").fill("");
+  });
+
   await context.test("the loss of half the nodes is two troubles, so that the services do not hide their cause", async () => {
     await page.goto(`${url}#overview`);
     fail(members.slice(501));

@@ -195,3 +195,21 @@ story("a service that is down comes before a later problem of the cluster", 4, a
   assert.equal(first, "Service web is down");
   assert.match(second, /^No manager is reachable/);
 });
+
+story("the filter matches the visible text of events, and an empty list names the filter", 2, async ({ ctl, openTab }) => {
+  const page = await openTab();
+  await ctl("node1", "node", "update", "--label-add", "rack=r7", "node1");
+  await ctl("node1", "node", "drain", "--reason", "new disk", "node2");
+  await page.locator("#events").getByText("node1, label rack: set to r7").waitFor();
+  await page.locator("#events").getByText("node2 is drained").waitFor();
+
+  for (const filter of ["drained", "node2 is drained", "by node1 new disk"]) {
+    await page.getByRole("searchbox").fill(filter);
+    await page.locator("#events p.dim", { hasText: new RegExp(`No change|"${filter}"`) }).waitFor();
+    assert.deepEqual(await page.locator("#events .what > :first-child").allInnerTexts(), ["node2 is drained"], filter);
+  }
+
+  await page.getByRole("searchbox").fill("zebra");
+  await page.getByText('No event of the last day matches the filter "zebra".').waitFor();
+  await page.getByText('No node matches the filter "zebra".').waitFor();
+});

@@ -44,6 +44,13 @@ export function h(selector, props, ...children) {
  */
 export const quote = text => h("bdi", {}, text);
 
+/**
+ * The text that these parts show.
+ * @param {Part[]} parts
+ * @returns {string}
+ */
+export const textOf = parts => parts.map(part => typeof part === "string" ? plain(part) : part ? textOf(part.children) : "").join("");
+
 /** @param {string} id */
 export function byId(id) {
   const found = document.getElementById(id);

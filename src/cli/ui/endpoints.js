@@ -5,7 +5,7 @@
 import { FAILURE_LABEL } from "./changes.js";
 import { h, quote } from "./dom.js";
 import { troubleFirst } from "./model.js";
-import { badge, chips, dotted, filtered, forTime, link, nodeLink, paged, remark, row, section, table } from "./parts.js";
+import { badge, chips, dotted, filtered, forTime, link, noMatch, nodeLink, paged, remark, row, section, table } from "./parts.js";
 import { number } from "./words.js";
 
 /** @param {Endpoint} endpoint */
@@ -57,5 +57,5 @@ export function endpointSection(instances, model, toldLabels = []) {
   const rows = shown.map(instance => endpointRow(instance, model, toldLabels));
   return section("endpoints", ["Endpoints ", h("span.count", {}, number(instances.length))], null,
     table("endpoints", [["name", "Endpoint"], ["status", "State"], ["address", "Address"], ["labels", toldLabels.length ? "Further labels" : "Labels"]], rows)
-    || remark(instances.length ? "No endpoint matches the filter." : "None in the networks that this node is attached to."), more);
+    || remark(instances.length ? noMatch("endpoint") : "None in the networks that this node is attached to."), more);
 }

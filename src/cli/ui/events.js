@@ -6,17 +6,17 @@
 import { lastClick } from "./actions.js";
 import { SPANS, href, place } from "./address.js";
 import { now } from "./api.js";
-import { h, quote } from "./dom.js";
+import { h, quote, textOf } from "./dom.js";
 import { fold } from "./folding.js";
 import { PAGE_GAP, countUntil, log } from "./log.js";
-import { PAGE_ROWS, dotted, filtered, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
+import { PAGE_ROWS, dotted, filtered, hasFilter, link, listOf, noMatch, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { cluster, hostname } from "./stream.js";
 import { isStart } from "./timeline.js";
 import { clock, day, dayAndClock, duration } from "./words.js";
 
 /** @typedef {(entry: Entry) => boolean} Choice */
 
-// The entries of one list, at most.
+// The entries of a list without a filter, at most.
 const ENTRIES_MAX = 2000;
 // A moment reaches so far to each side, as a share of a strip.
 const MOMENT_SHARE = 1 / 96;
@@ -44,11 +44,16 @@ const PREDICATES = {
  */
 export const nodeIdOf = ({ kind, id, node }) => node ? id.split("/")[kind === "endpoint" ? 1 : 0] : "";
 
+const LINKS = { link, nodeLink };
+/** @type {typeof LINKS} The filter reads the sentences of a whole day, whose links would take too long to make. */
+const NO_LINKS = { link: (_, name, text = name) => quote(text), nodeLink: (id, name = id) => quote(name) };
+
 /**
  * @param {Entry} entry
+ * @param {typeof LINKS} links
  * @returns {Part[]}
  */
-function subject(entry) {
+function subject(entry, { link, nodeLink }) {
   const { kind, id, what, node, services: [service] = [] } = entry;
   if (kind === "service") return [link("service", service)];
   if (kind === "gap") return [`Gap on ${id === PAGE_GAP ? what : log.recorder || hostname(cluster.node)}`];
@@ -63,14 +68,14 @@ function subject(entry) {
  * @param {Entry[]} entries Equal changes.
  * @returns {Part[]}
  */
-export function sentence(entries) {
+export function sentence(entries, links = LINKS) {
   const [entry] = entries;
   const { kind, state } = entry;
   const isPlain = ["node", "endpoint", "service"].includes(kind);
   const predicate = isStart(entry) ? "is starting" : PREDICATES[`${kind} ${state}`] ?? (isPlain ? `is ${state}` : "");
   const agreed = entries.length > 1 ? predicate.replace(/^is/, "are").replace(/^has/, "have") : predicate;
   const noun = kind === "service" && (entries.length > 1 ? "Services " : "Service ");
-  return [noun, ...listOf(entries, subject), ...agreed ? [` ${agreed}`] : [": ", quote(state)]];
+  return [noun, ...listOf(entries, entry => subject(entry, links)), ...agreed ? [` ${agreed}`] : [": ", quote(state)]];
 }
 
 /**
@@ -116,8 +121,21 @@ const eventList = (events, isMarked = () => false) => h("ol.events", {}, events.
     h("div.what", { class: toneOfEntry(entry) }, h("div", {}, sentence(event.entries)), h("div.dim", {}, details(event))));
 }));
 
-/** @param {Entry[]} entries */
-const matching = entries => filtered(entries, ({ what, state, why, by, services }) => [what, state, why, by, services?.join(" ")]);
+/**
+ * The events whose visible text matches the filter. An event about several objects keeps those that match, also if its sentence has no room for them.
+ * @param {Event[]} events
+ * @returns {Event[]}
+ */
+function matching(events) {
+  if (!hasFilter()) return events;
+  return events.flatMap(event => {
+    const [{ at }] = event.entries;
+    const around = [clock(at), day(at), textOf(details(event))];
+    const own = filtered(event.entries, entry => [textOf(sentence([entry], NO_LINKS)), ...entry.services ?? [], ...around]);
+    if (own.length > 0) return [{ ...event, entries: own }];
+    return event.entries.length > 1 ? filtered([event], ({ entries }) => [textOf(sentence(entries, NO_LINKS)), ...around]) : [];
+  });
+}
 
 /**
  * The events of the last day.
@@ -125,9 +143,12 @@ const matching = entries => filtered(entries, ({ what, state, why, by, services 
  * @param {Choice} isWanted
  */
 export function eventSection(title, isWanted = () => true, first = PAGE_ROWS) {
-  const entries = matching(log.entries.slice(countUntil(now() - SPANS[0].ms)).filter(isWanted));
-  const [events, more] = paged("events", fold(entries.slice(-ENTRIES_MAX)), first);
-  const end = entries.length > ENTRIES_MAX ? "'gossipctl history' has earlier changes." : `No ${events.length ? "other " : ""}change in the last day.`;
+  const entries = log.entries.slice(countUntil(now() - SPANS[0].ms)).filter(isWanted);
+  const read = hasFilter() ? entries : entries.slice(-ENTRIES_MAX);
+  const [events, more] = paged("events", matching(fold(read)), first);
+  const other = events.length ? "other " : "";
+  const none = hasFilter() ? noMatch(`${other}event of the last day`) : `No ${other}change in the last day.`;
+  const end = read.length < entries.length ? "'gossipctl history' has earlier changes." : none;
   return section("events", title, null, eventList(events), more || remark(log.error ? `The history is not available: ${log.error}` : end));
 }
 
@@ -139,21 +160,22 @@ export function momentSection(isOwn) {
   const { at, span } = place;
   if (at === null) return null;
   const reachMs = Math.max(MOMENT_MS_MIN, span.ms * MOMENT_SHARE);
-  const around = matching(log.entries.slice(countUntil(at - reachMs), countUntil(at + reachMs)));
+  const around = matching(fold(log.entries.slice(countUntil(at - reachMs), countUntil(at + reachMs))));
   // Among too many events, those of the object and the nearest ones stay.
-  /** @param {Entry} entry */
-  const distance = entry => Math.abs(entry.at - at) + (isOwn(entry) ? 0 : reachMs);
+  /** @param {Event} event */
+  const distance = ({ entries }) => Math.abs(entries[0].at - at) + (entries.some(isOwn) ? 0 : reachMs);
   const kept = new Set([...around].sort((a, b) => distance(a) - distance(b)).slice(0, PAGE_ROWS));
-  const events = fold(around.filter(entry => kept.has(entry)));
+  const events = around.filter(event => kept.has(event));
 
   /**
    * @param {string} word
    * @param {number | null} to
    */
   const go = (word, to) => h("a.button", { href: href({ ...place, at: to }) }, word);
+  const scope = `in the whole cluster from ${clock(at - reachMs)} to ${clock(at + reachMs)}`;
   const isUnknown = at < log.nodesFrom || log.gaps.some(([from, until]) => from <= at && at < until);
   return section("moment", ["Around ", time(at)], h("div.buttons", {}, go("Earlier", at - 2 * reachMs), go("Later", at + 2 * reachMs), go("Close", null)),
-    remark(`${events.length ? "Events" : "No event"} in the whole cluster from ${clock(at - reachMs)} to ${clock(at + reachMs)}.`,
+    remark(events.length ? `Events ${scope}.` : hasFilter() ? noMatch(`event ${scope}`) : `No event ${scope}.`,
       around.length > kept.size && " Only the nearest are shown.", isUnknown && " This node did not see the cluster at that time."),
     eventList(events, isOwn));
 }

@@ -5,7 +5,7 @@
 import { place } from "./address.js";
 import { h, quote } from "./dom.js";
 import { endpointSection, networkReference } from "./endpoints.js";
-import { PAGE_ROWS, badge, dotted, facts, filtered, link, listOf, nodeLink, paged, remark, row, section, table } from "./parts.js";
+import { PAGE_ROWS, badge, dotted, facts, filtered, link, listOf, noMatch, nodeLink, paged, remark, row, section, table } from "./parts.js";
 import { cluster, endpointKey, hostname } from "./stream.js";
 import { counted, natural } from "./words.js";
 
@@ -34,7 +34,7 @@ export function networkSection({ networks }) {
   const rows = shown.map(network => row(network.id,
     ["name", link("network", networkReference(network, networks), network.name)], ["status", stateOf(network)], ["size", sizeOf(network)]));
   return section("networks", "Networks", null,
-    table("networks", [["name", "Network"], ["status", "Addresses"], ["size", "Members"]], rows) || remark("No network matches."), more);
+    table("networks", [["name", "Network"], ["status", "Addresses"], ["size", "Members"]], rows) || remark(noMatch("network")), more);
 }
 
 /** @param {Conflict} conflict */

@@ -9,7 +9,7 @@ import { h, quote } from "./dom.js";
 import { endpointSection, networkReference } from "./endpoints.js";
 import { eventSection, momentSection, nodeIdOf } from "./events.js";
 import { log } from "./log.js";
-import { PAGE_ROWS, badge, chips, dotted, facts, filtered, forTime, link, listOf, nodeReference, paged, remark, row, section, stateCounts, table, time } from "./parts.js";
+import { PAGE_ROWS, badge, chips, dotted, facts, filtered, forTime, link, listOf, noMatch, nodeReference, paged, remark, row, section, stateCounts, table, time } from "./parts.js";
 import { polled } from "./polls.js";
 import { hostname } from "./stream.js";
 import { axis, legend, spanChoice, strip } from "./strip.js";
@@ -25,10 +25,13 @@ function roundTrip(member) {
   return us && member.status === "ready" ? `${(us / 1000).toFixed(2)} ms` : "";
 }
 
+/** @param {Member} member */
+const availabilityWord = member => ({ drain: "drained", pause: "paused" })[member.availability ?? ""];
+
 /** @param {Node} node */
 function note({ member, state, since, outages }) {
   // A worse state hides the availability.
-  const availability = { drain: "drained", pause: "paused" }[member.availability ?? ""];
+  const availability = availabilityWord(member);
   return dotted(forTime(since), availability !== state && availability, reasonOf(member) && quote(reasonOf(member)),
     state === "ready" && outages > 0 && counted(outages, "outage"));
 }
@@ -48,11 +51,11 @@ function nodeRow(node) {
 /** @param {Model} model */
 export function nodeSection({ nodes }, first = PAGE_ROWS) {
   const matching = filtered(nodes, ({ name, state, member }) => [name, state, member.address, member.role, member.version, member.availability,
-    reasonOf(member), ...Object.entries({ ...member.daemon_labels, ...member.labels }).map(label => label.join("="))]);
+    availabilityWord(member), reasonOf(member), ...Object.entries({ ...member.daemon_labels, ...member.labels }).map(label => label.join("="))]);
   const [shown, more] = paged("nodes", matching.filter(node => !place.state || node.state === place.state), first);
   const rows = table("strips", [["name", "Node"], ["status", "State"], ["day", axis()], ["actions", "Actions"]], shown.map(nodeRow));
   return section("nodes", "Nodes", [stateCounts("nodes", nodes), spanChoice()],
-    rows ? [rows, h("div.foot", {}, more, spanChoice(), legend("node"))] : remark(nodes.length ? "No node matches." : "No node is known."));
+    rows ? [rows, h("div.foot", {}, more, spanChoice(), legend("node"))] : remark(nodes.length ? noMatch("node") : "No node is known."));
 }
 
 /**

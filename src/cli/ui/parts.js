@@ -115,6 +115,16 @@ export const remark = (...text) => h("p.dim", {}, ...text);
 
 export const filterInput = /** @type {HTMLInputElement} */ (byId("filter"));
 
+const filterWords = () => filterInput.value.toLowerCase().split(" ").filter(Boolean);
+
+export const hasFilter = () => filterWords().length > 0;
+
+/**
+ * The sentence for a list that the filter, or the choice of a state, has emptied.
+ * @param {string} noun
+ */
+export const noMatch = noun => hasFilter() ? `No ${noun} matches the filter "${filterInput.value.trim()}".` : `No ${noun} matches.`;
+
 /**
  * The items that have each word of the filter.
  * @template T
@@ -122,7 +132,7 @@ export const filterInput = /** @type {HTMLInputElement} */ (byId("filter"));
  * @param {(item: T) => (string | null | undefined)[]} textsOf
  */
 export function filtered(items, textsOf) {
-  const words = filterInput.value.toLowerCase().split(" ").filter(Boolean);
+  const words = filterWords();
   return words.length === 0 ? items : items.filter(item => {
     const text = textsOf(item).join(" ").toLowerCase();
     return words.every(word => text.includes(word));

@@ -9,7 +9,7 @@ import { endpointSection, labelsOf, portsOf } from "./endpoints.js";
 import { eventSection, momentSection, nodeIdOf } from "./events.js";
 import { log } from "./log.js";
 import { inState } from "./model.js";
-import { PAGE_ROWS, badge, chips, dotted, facts, filtered, listOf, paged, remark, row, section, stateCounts, table } from "./parts.js";
+import { PAGE_ROWS, badge, chips, dotted, facts, filtered, listOf, noMatch, paged, remark, row, section, stateCounts, table } from "./parts.js";
 import { cluster, hostname } from "./stream.js";
 import { axis, legend, spanChoice, strip } from "./strip.js";
 import { timelineOfService } from "./timeline.js";
@@ -57,7 +57,7 @@ export function serviceSection({ services, instances }, first = PAGE_ROWS) {
   const rows = table("strips", [["name", "Service"], ["status", "State"], ["day", axis()], ["why", "Reason"]], shown.map(serviceRow));
   const others = instances.filter(({ endpoint }) => !endpoint.service).length;
   return section("services", "Services", [stateCounts("services", services), place.view === "services" && spanChoice()],
-    rows ? [rows, h("div.foot", {}, more, spanChoice(), legend("service"))] : remark(services.length ? "No service matches." : "None. Register one: gossipctl endpoint add web --port 80"),
+    rows ? [rows, h("div.foot", {}, more, spanChoice(), legend("service"))] : remark(services.length ? noMatch("service") : "None. Register one: gossipctl endpoint add web --port 80"),
     others > 0 && remark(`${counted(others, "endpoint")} without a service: see `, h("a", { href: href({ view: "networks" }) }, "Networks")));
 }
 
