@@ -213,3 +213,26 @@ story("the filter matches the visible text of events, and an empty list names th
   await page.getByText('No event of the last day matches the filter "zebra".').waitFor();
   await page.getByText('No node matches the filter "zebra".').waitFor();
 });
+
+story("findings are shown by their parts, whatever their words", 2, async ({ act, openTab }) => {
+  const part = (code, what) => ({ code, report: null, kind: null, what, remedy: `${what} remedy`, nodes: [], services: [] });
+  const finding = (code, ...parts) => ({ ...part(code, parts.map(({ what }) => what).join("; ")), severity: "warning", parts });
+  const ofAgent = part("tasks-failing", "plum; pear");
+  let reports = [ofAgent, part("program-report", "lime: fig")];
+  const page = await openTab();
+  await page.route("**/v1/status", route => route.fulfill({ json: { findings: [
+    finding("members-down", part("members-down", "oak: elm; ash: fir"), part("members-down", "yew; box")),
+    finding("tasks-failing", ofAgent),
+    finding("program-report", ...reports),
+  ] } }));
+  await act("node2", "kill");
+  const down = page.locator("#troubles li", { hasText: "Node node2 is down" });
+  await down.getByText("yew").first().waitFor();
+  const titles = async () => (await page.locator("#troubles h3").allInnerTexts()).sort();
+  assert.equal(await down.locator(".story > p").first().innerText(), "yew; box");
+  assert.deepEqual(await titles(), ["Lime: fig", "Node node2 is down", "Plum; pear"]);
+
+  reports = [ofAgent];
+  await page.locator("#troubles h3", { hasText: "lime" }).waitFor({ state: "detached" });
+  assert.deepEqual(await titles(), ["Node node2 is down", "Plum; pear"]);
+});

@@ -59,7 +59,12 @@ function subject(entry, { link, nodeLink }) {
   if (kind === "gap") return [`Gap on ${id === PAGE_GAP ? what : log.recorder || hostname(cluster.node)}`];
   if (!node) return [quote(what.replace(/^./, letter => letter.toUpperCase()))];
   const owner = nodeLink(nodeIdOf(entry), node);
-  if (kind !== "endpoint") return [owner, quote(what.slice(`node ${node}`.length))];
+  if (kind !== "endpoint") {
+    const [, field, ...key] = id.split("/");
+    return [owner, field === "label" && quote(`, label ${key.join("/")}`)];
+  }
+
+  // The stored history has no field for the task.
   const task = what.slice("endpoint ".length, -`, ${node}`.length);
   return [service ? link("service", service, task) : quote(task), " on ", owner];
 }
@@ -83,9 +88,9 @@ export function sentence(entries, links = LINKS) {
  * @returns {Part}
  */
 export function reason({ kind, why = "" }) {
+  // The stored history has no field for the cause of a node's change: it is the first word here.
   const [cause, ...rest] = why.split("; ");
-  const ofNode = [CAUSES[cause] ?? cause, ...rest].filter(Boolean).join("; ");
-  const text = kind === "node" ? ofNode : kind === "gap" ? cause : why;
+  const text = kind === "node" ? [CAUSES[cause] ?? cause, ...rest].filter(Boolean).join("; ") : why;
   return text && quote(text);
 }
 

@@ -92,9 +92,9 @@ function ofNodes({ nodes, instances }, state) {
   const finding = state === "down" ? findingOf("members-down") : undefined;
   const detail = () => {
     const services = [...new Set(inState(instances, state).flatMap(({ endpoint }) => endpoint.service?.name ?? []))];
-    // The finding can have a remark after the names.
-    const further = finding?.what.split(/[:;] /).slice(2).join(": ");
-    return dotted(services.length > 0 && ["With endpoints of ", ...listOf(services, name => link("service", name))], further);
+    // The first part has the names.
+    const remarks = finding?.parts?.slice(1).map(part => quote(part.what)) ?? [];
+    return dotted(services.length > 0 && ["With endpoints of ", ...listOf(services, name => link("service", name))], ...remarks);
   };
   const names = () => listOf(failed, node => nodeLink(node.member.id, node.name));
   const title = () => failed.length > 1 ? [`${number(failed.length)} nodes are ${state}: `, ...names()] : ["Node ", ...names(), ` is ${state}`];
@@ -175,6 +175,18 @@ function ofServices(services) {
 }
 
 /**
+ * `program-report` repeats the reports that have findings of their own.
+ * @param {Finding} finding
+ * @returns {Finding[]}
+ */
+function withoutRepeats(finding) {
+  if (finding.code !== "program-report" || !finding.parts?.length) return [finding];
+  const own = finding.parts.filter(part => part.code === finding.code);
+  const joined = (/** @type {"what" | "remedy"} */ field) => own.map(part => part[field]).join("; ");
+  return own.length > 0 ? [{ ...finding, what: joined("what"), remedy: joined("remedy") }] : [];
+}
+
+/**
  * @param {Finding} finding
  * @returns {Trouble}
  */
@@ -195,7 +207,7 @@ export function troublesOf(model) {
   const failing = new Set(model.services.filter(service => service.registered?.failing).map(service => service.name));
   const areChecksTold = ownFailures.every(({ endpoint }) => endpoint.service && failing.has(endpoint.service.name));
   const isTold = (/** @type {Finding} */ { code }) => code === "members-down" || (code === "checks-failing" && areChecksTold);
-  const findings = (polled.findings ?? []).filter(finding => !isTold(finding));
+  const findings = (polled.findings ?? []).filter(finding => !isTold(finding)).flatMap(withoutRepeats);
 
   const all = [...ofServices(model.services), ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
   const rank = (/** @type {Trouble} */ { isOutage, severity }) => isOutage ? -1 : SEVERITIES.indexOf(severity);
@@ -209,9 +221,10 @@ export function troublesOf(model) {
  */
 function changeBefore(at) {
   const end = countUntil(at);
-  // A notifier keeps its state in a disabled endpoint, which comes and goes with its process.
+  // A notifier keeps its state in a disabled endpoint without a service, which comes and goes with its process.
   /** @param {Entry} entry */
-  const isOfNotifier = ({ kind, what, services }) => kind === "endpoint" && what.startsWith("endpoint notify.") && !services?.length;
+  const isOfNotifier = ({ kind, id, services }) =>
+    kind === "endpoint" && !services?.length && log.tracks.get(id)?.every(({ state }) => state === "disabled" || state === "gone");
   const entries = log.entries.slice(Math.max(end - BEFORE_ENTRIES_MAX, countUntil(at - BEFORE_MS_MAX)), end);
   const earlier = entries.filter(entry => !isOfNotifier(entry)).reverse();
   /** @param {Entry} entry */

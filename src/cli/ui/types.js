@@ -76,7 +76,27 @@
  * @property {string[]} services
  */
 
-/** @typedef {Record<"code" | "severity" | "what" | "remedy", string>} Finding */
+/**
+ * @typedef {object} Finding
+ * @property {string} code
+ * @property {string} severity
+ * @property {string} what
+ * @property {string} remedy
+ * @property {string[]} [nodes] Ids.
+ * @property {string[]} [services]
+ * @property {FindingPart[]} [parts] Empty for a finding that makes one statement.
+ */
+
+/**
+ * @typedef {object} FindingPart A statement of a finding, such as the report of one program.
+ * @property {string} code Of the finding that the statement belongs to.
+ * @property {string | null} report
+ * @property {string | null} kind
+ * @property {string} what
+ * @property {string} remedy
+ * @property {string[]} nodes
+ * @property {string[]} services
+ */
 
 /**
  * @typedef {object} ServiceRow
@@ -86,6 +106,9 @@
  * @property {string} what
  * @property {string} remedy
  * @property {string | null} finding
+ * @property {string} [cause]
+ * @property {string[]} [nodes]
+ * @property {string | null} [tag] Only the name `TAG.SERVICE` is down, and the service has other usable endpoints.
  */
 
 /**
