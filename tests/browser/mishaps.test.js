@@ -236,3 +236,23 @@ story("findings are shown by their parts, whatever their words", 2, async ({ act
   await page.locator("#troubles h3", { hasText: "lime" }).waitFor({ state: "detached" });
   assert.deepEqual(await titles(), ["Node node2 is down", "Plum; pear"]);
 });
+
+story("a tag that is down is a problem of its own, and its service is not down", 2, async ({ addService, openTab }) => {
+  const setStatusOfPrimary = await addService("node1", "pg", "--port", "5432", "--tag", "primary", "--tag", "writer");
+  await addService("node2", "pg", "--port", "5432", "--tag", "replica");
+  const page = await openTab();
+  await page.locator("#services").getByText("1 ready").waitFor();
+  await setStatusOfPrimary(503);
+  const problems = page.locator("#troubles li.bad h3");
+  await problems.nth(1).waitFor();
+  assert.deepEqual((await problems.allInnerTexts()).sort(), ["primary.pg is down", "writer.pg is down"]);
+  assert.equal(await page.locator("#services td .state").innerText(), "degraded");
+  assert.match(await page.locator("#services td.why").innerText(), /primary\.pg/);
+
+  await page.getByRole("link", { name: "primary.pg" }).click();
+  const inView = page.locator("#subject").getByText("primary.pg is down");
+  await inView.waitFor();
+  assert.match(page.url(), /#service=pg$/);
+  await setStatusOfPrimary(200);
+  await inView.waitFor({ state: "detached" });
+});

@@ -12,7 +12,7 @@ import { PAGE_GAP, countUntil, log } from "./log.js";
 import { PAGE_ROWS, dotted, filtered, hasFilter, link, listOf, noMatch, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { cluster, hostname } from "./stream.js";
 import { isStart } from "./timeline.js";
-import { clock, day, dayAndClock, duration } from "./words.js";
+import { capitalised, clock, day, dayAndClock, duration } from "./words.js";
 
 /** @typedef {(entry: Entry) => boolean} Choice */
 
@@ -57,7 +57,7 @@ function subject(entry, { link, nodeLink }) {
   const { kind, id, what, node, services: [service] = [] } = entry;
   if (kind === "service") return [link("service", service)];
   if (kind === "gap") return [`Gap on ${id === PAGE_GAP ? what : log.recorder || hostname(cluster.node)}`];
-  if (!node) return [quote(what.replace(/^./, letter => letter.toUpperCase()))];
+  if (!node) return [quote(capitalised(what))];
   const owner = nodeLink(nodeIdOf(entry), node);
   if (kind !== "endpoint") {
     const [, field, ...key] = id.split("/");

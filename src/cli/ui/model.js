@@ -41,6 +41,7 @@ const RANKS = new Map([
  * @property {ServiceRow[]} rows What the daemon says of it, as in the next two fields.
  * @property {GoneService} [gone]
  * @property {RegisteredService} [registered]
+ * @property {ServiceRow[]} downTags The rows about its names `TAG.SERVICE`. They are not in `rows`.
  * @property {string} state
  * @property {number} outages
  */
@@ -55,6 +56,9 @@ const RANKS = new Map([
  */
 
 /** @typedef {ReturnType<typeof readModel>} Model */
+
+/** @param {ServiceRow} row With a tag. */
+export const taggedName = ({ tag, name }) => `${tag}.${name}`;
 
 /**
  * @param {Pick<Node, "state" | "name"> & Partial<Pick<Node, "outages">>} a
@@ -141,12 +145,12 @@ function readServices(instances) {
   /** @param {string} name */
   const service = name => {
     /** @type {Service} */
-    const known = services.get(name) ?? { name, instances: [], rows: [], state: "", outages: outagesOf(`service/${name}`, "no usable endpoint") };
+    const known = services.get(name) ?? { name, instances: [], rows: [], downTags: [], state: "", outages: outagesOf(`service/${name}`, "no usable endpoint") };
     services.set(name, known);
     return known;
   };
   for (const instance of instances) if (instance.endpoint.service) service(instance.endpoint.service.name).instances.push(instance);
-  for (const row of polled.services?.rows ?? []) service(row.name).rows.push(row);
+  for (const row of polled.services?.rows ?? []) service(row.name)[row.tag ? "downTags" : "rows"].push(row);
   for (const { name, state, waiting } of polled.services?.containers ?? []) {
     if (waiting && !["down", "short"].includes(state)) service(name).rows.unshift({ ...waiting, name, state: "waiting", finding: null });
   }
@@ -158,6 +162,7 @@ function readServices(instances) {
     // The daemon has no word for a service of containers that runs as wanted.
     const counted = () => polled.services?.registered === null ? "unknown" : stateOfService(use => inState(known.instances, use).length);
     known.state = judged ?? counted();
+    if (known.state === "ready" && known.downTags.length > 0) known.state = "degraded";
   }
   return [...services.values()].sort(troubleFirst);
 }

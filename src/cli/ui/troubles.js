@@ -2,7 +2,7 @@
 
 /** @import { Part } from "./dom.js" */
 /** @import { Model, Service } from "./model.js" */
-/** @import { Entry, Finding } from "./types.js" */
+/** @import { Entry, Finding, ServiceRow } from "./types.js" */
 import { href } from "./address.js";
 import { isDev, messageOf, statusOf } from "./api.js";
 import { FAILURE_LABEL } from "./changes.js";
@@ -10,11 +10,11 @@ import { h, quote } from "./dom.js";
 import { reason, sentence } from "./events.js";
 import { isImplied } from "./folding.js";
 import { countUntil, log } from "./log.js";
-import { inState } from "./model.js";
+import { inState, taggedName } from "./model.js";
 import { badge, dotted, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { polled, whyOutdated } from "./polls.js";
 import { cluster, hostname } from "./stream.js";
-import { age, clock, counted, duration, number } from "./words.js";
+import { age, capitalised, clock, counted, duration, number } from "./words.js";
 
 const SHOWN_FIRST = 5;
 // More services in one state are one trouble, so that they do not hide their cause.
@@ -111,6 +111,35 @@ function ofUdpBlocked() {
   return [{ key: "tcp only", severity: "note", title, remedy: "'gossipctl doctor' finds the cause", since: NaN }];
 }
 
+/** @param {number} seconds Before the daemon's last answer about services. */
+const ago = seconds => polled.servicesAt - seconds * 1000;
+
+/** @param {ServiceRow} row */
+function remedyOf(row) {
+  const cause = findingOf(row.finding);
+  return cause ? `see the finding "${cause.what}"` : row.remedy;
+}
+
+/**
+ * The names such as `primary.pg` that are down, while their services have other usable endpoints.
+ * @param {ServiceRow[]} rows
+ * @returns {Trouble[]}
+ */
+export function ofTags(rows) {
+  const linkOf = (/** @type {ServiceRow} */ row) => link("service", row.name, taggedName(row));
+  const latestFirst = [...rows].sort((a, b) => a.for_s - b.for_s);
+  /** @type {Trouble[]} */
+  const troubles = latestFirst.map(row => {
+    const title = () => [linkOf(row), " is down"];
+    return { key: `tag ${taggedName(row)}`, severity: "problem", isOutage: true, title, detail: () => [quote(row.what)], remedy: remedyOf(row), since: ago(row.for_s) };
+  });
+  if (troubles.length <= SERVICES_APART_MAX) return troubles;
+
+  const title = () => [`${number(rows.length)} names are down: `, ...listOf(latestFirst, linkOf)];
+  const detail = () => ["The latest is ", linkOf(latestFirst[0]), ". ", quote(latestFirst[0].what)];
+  return [{ ...troubles[0], key: "tags", title, detail }];
+}
+
 /**
  * What the daemon says of a service. The page judges none itself.
  * @param {Service} service
@@ -122,18 +151,14 @@ export function ofService({ name, instances, rows, gone, registered }) {
   // The history knows of a longer outage than a daemon that has restarted.
   const last = log.tracks.get(`service/${name}`)?.at(-1);
   const unusableSince = last?.trouble && Number.isFinite(last.at) ? last.at : NaN;
-  /** @param {number} seconds */
-  const ago = seconds => polled.servicesAt - seconds * 1000;
 
   /** @type {Trouble[]} */
   const troubles = rows.map(row => {
-    const cause = findingOf(row.finding);
     const severity = row.state === "down" ? "problem" : ["rolled-back", "complete"].includes(row.state) ? "note" : "warning";
     const isOfUpdate = ["paused", "stuck", "rolled-back"].includes(row.state);
     const title = titled(isOfUpdate ? `: its update is ${row.state}` : ` is ${row.state}`);
-    const remedy = cause ? `see the finding "${cause.what}"` : row.remedy;
     const since = (registered?.state === "down" && unusableSince) || ago(row.for_s);
-    return { key: `${row.state} ${name}`, severity, title, detail: () => [quote(row.what)], remedy, since, isOutage: row.state === "down" };
+    return { key: `${row.state} ${name}`, severity, title, detail: () => [quote(row.what)], remedy: remedyOf(row), since, isOutage: row.state === "down" };
   });
   if (gone) {
     const since = unusableSince || ago(gone.for_s);
@@ -192,7 +217,7 @@ function withoutRepeats(finding) {
  */
 function ofFinding({ code, severity, what, remedy }) {
   const begin = log.tracks.get(`finding/${code}`)?.at(-1);
-  const title = () => [quote(what)];
+  const title = () => [quote(capitalised(what))];
   const detail = code === "address-conflict" ? () => ["See ", h("a", { href: href({ view: "networks" }) }, "Networks")] : undefined;
   return { key: code, severity: SEVERITIES.includes(severity) ? severity : "note", title, detail, remedy, since: begin?.trouble ? begin.at : NaN };
 }
@@ -209,7 +234,8 @@ export function troublesOf(model) {
   const isTold = (/** @type {Finding} */ { code }) => code === "members-down" || (code === "checks-failing" && areChecksTold);
   const findings = (polled.findings ?? []).filter(finding => !isTold(finding)).flatMap(withoutRepeats);
 
-  const all = [...ofServices(model.services), ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
+  const tags = ofTags(model.services.flatMap(service => service.downTags));
+  const all = [...ofServices(model.services), ...tags, ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
   const rank = (/** @type {Trouble} */ { isOutage, severity }) => isOutage ? -1 : SEVERITIES.indexOf(severity);
   all.sort((a, b) => rank(a) - rank(b) || (b.since || 0) - (a.since || 0));
   return [...troublesOfPage(), ...all];

@@ -48,6 +48,9 @@ export function duration(ms) {
  */
 export const age = at => now() - at < 10_000 ? `${Math.max(0, Math.floor((now() - at) / 1000))} s` : duration(now() - at);
 
+/** @param {string} text */
+export const capitalised = text => text.replace(/^./, letter => letter.toUpperCase());
+
 /** @param {number} count */
 export const number = count => count.toLocaleString("en");
 
