@@ -1,7 +1,5 @@
 //! How often the agents wake, and what they plan then.
 
-use std::collections::BTreeMap;
-
 use super::operator::spec;
 use super::story::{tell, wait};
 use super::{Shared, assert_found};
@@ -59,11 +57,12 @@ fn audit_finds_a_missed_deadline_and_a_missed_change() {
 fn write_of_a_service_without_data_plans_no_other_service() {
     tell([3, 1], async |world, first| {
         world.rest_with_services().await;
-        first.deploy(&spec("idle", 1, 0)).await.unwrap();
-        first.deploy(&spec("idle", 2, 0)).await.unwrap();
+        first.deploy(&spec("canary3", 1, 0)).await.unwrap();
+        first.deploy(&spec("canary3", 2, 0)).await.unwrap();
+        let written = first.inspect("canary3").await;
         wait(2).await;
-        first.api.writes.remove("idle").await.unwrap();
+        first.api.writes.remove("canary3").await.unwrap();
         wait(10).await;
-        assert_eq!(PLANS.take(), BTreeMap::new());
+        assert_eq!(Vec::from_iter(PLANS.take().into_keys()), [written["ID"].as_str().unwrap()]);
     });
 }
