@@ -380,7 +380,7 @@ fn every_declared_metric_is_served() {
     nodes[0].ctl(&["endpoint", "add", "db", "--port", "83", "--task", "replica"]).ok();
     assert_eq!(nodes[0].post("/v1/endpoints/primary/fail?reason=refused", "").status, 200);
     let tag = "gossipd_tag_down{service=\"db\",tag=\"primary\"}";
-    crate::harness::wait_for("the tag to be down", || nodes[0].metric(tag).ok_or_else(String::new));
+    wait_for("the tag to be down", || nodes[0].metric(tag).ok_or_else(String::new));
     let response = nodes[0].get("/metrics");
     assert_eq!((response.status, response.header("content-type")), (200, Some("text/plain; version=0.0.4")));
     for metric in metrics::ALL {

@@ -300,12 +300,8 @@ fn messages(story: &str, seconds: u64) -> Vec<(String, Option<Message>)> {
             });
             let peers = Vec::from_iter(peers);
 
-            let settings = Settings {
-                patience: Duration::from_secs(10),
-                repeat: Duration::from_secs(4 * 3_600),
-                wants_warnings: seen.state("warnings") == "on",
-                speedup: 1,
-            };
+            let (patience, repeat) = (Duration::from_secs(10), Duration::from_secs(4 * 3_600));
+            let settings = Settings { patience, repeat, wants_warnings: seen.state("warnings") == "on", speedup: 1 };
             let Notifier { memory, post, .. } = &mut notifiers[place];
             if let Some(news) = decide(memory, settings, clock(second), &snapshot, &peers) {
                 let is_delivered = seen.state("notifier") != "broken";
