@@ -199,6 +199,8 @@ mod tests {
 
     use super::*;
 
+    type Registers = BTreeMap<String, String>;
+
     fn spec(password: &str) -> Value {
         let mount =
             |options: Value| json!({ "Type": "volume", "VolumeOptions": { "DriverConfig": { "Options": options } } });
@@ -256,12 +258,12 @@ mod tests {
     fn any_part_of_a_document_and_any_damage_reveal_nothing() {
         let [one, other] = [registers("horse-71", "staple-9"), registers("other-12", "third-34")];
         for name in one.keys() {
-            let change = |all: &BTreeMap<String, String>, change: &dyn Fn(&mut BTreeMap<String, String>)| {
+            let change = |all: &Registers, change: &dyn Fn(&mut Registers)| {
                 let mut all = all.clone();
                 change(&mut all);
                 public(&all)
             };
-            let changes: [&dyn Fn(&mut BTreeMap<String, String>); 3] =
+            let changes: [&dyn Fn(&mut Registers); 3] =
                 [&|all| all.retain(|own, _| own == name), &|all| all.retain(|own, _| own != name), &|all| {
                     _ = all.insert(name.clone(), "\"}]".to_owned())
                 }];
