@@ -32,7 +32,9 @@ fn log_has_begin_and_end_of_each_kind_of_event_with_the_names_of_the_file() {
     };
     let mut file = REGION.to_owned();
     let mut lines = Vec::new();
-    for (at_ms, (kind, class, _)) in (5_000..).step_by(20).zip(KINDS) {
+    // A file with named services cannot have all other kinds, so the next test has these.
+    let kinds = KINDS.into_iter().filter(|(_, class, _)| !matches!(class, EventClass::Stop));
+    for (at_ms, (kind, class, _)) in (5_000..).step_by(20).zip(kinds) {
         let is_fault = matches!(class, EventClass::HostFault | EventClass::NetworkFault);
         let length = if is_fault { "for_ms = 10" } else { "" };
         file += &format!("[[event]]\nkind = '{kind}'\nhosts = 'fra-2'\nat_ms = {at_ms}\n{length}\n{}\n", fields(kind));
@@ -45,6 +47,23 @@ fn log_has_begin_and_end_of_each_kind_of_event_with_the_names_of_the_file() {
     let (_, _, log) = sim(File::new("log", &file).dir(), &["run", "mine.toml", "--logs"]);
     assert_in_order(&log, &Vec::from_iter(lines.iter().map(String::as_str)));
     assert_in_order(&log, &["fra-2  loses power", "kilobits_per_s = 500", "fra-1  has spec Node(fra-2)"]);
+    assert_no_numbered_host(&log);
+}
+
+#[test]
+fn log_has_begin_and_end_of_a_reboot_and_of_the_crash_of_a_service() {
+    let events = "service = [{ name = 'web', hosts = 'fra' }]\n\
+                  event = [{ kind = 'crash-service', service = 'web', hosts = 'fra-2', at_ms = 5_000, for_ms = 10 },\n\
+                  { kind = 'reboot', hosts = 'fra-2', at_ms = 6_000, for_ms = 4_000 }]";
+    let file = File::new("stops", &format!("{REGION}{events}"));
+    let (_, _, log) = sim(file.dir(), &["run", "mine.toml", "--logs"]);
+    let lines = [
+        "5.000000 event  crash-service fra-2",
+        "5.010000 event  end of crash-service fra-2",
+        "6.000000 event  reboot fra-2",
+        "10.000000 event  end of reboot fra-2",
+    ];
+    assert_in_order(&log, &lines);
     assert_no_numbered_host(&log);
 }
 
