@@ -254,10 +254,11 @@ fn released_version_reads_the_file_of_outages_after_a_reboot_and_sees_clean_ends
     nodes[0].set_programs(&released);
     nodes[0].start();
     nodes[1].terminate_and_restart();
+    wait_for_services(&nodes[0], "late gone, api gone");
     add(&nodes[1], "web", &[]);
-    wait_for_services(&nodes[0], "web Ready, api gone");
+    wait_for_services(&nodes[0], "web Ready, late gone, api gone");
     nodes[1].ctl(&["endpoint", "rm", "web"]).ok();
-    wait_for_services(&nodes[0], "api gone");
+    wait_for_services(&nodes[0], "late gone, api gone");
 
     nodes[0].set_programs(present_programs());
     nodes[0].terminate_and_restart();
