@@ -307,6 +307,7 @@ fn endpoint_that_vanishes_during_its_restart_still_counts_and_is_awaited() {
         stop(holder);
         server.stop();
         fails(&nodes[0], &with(&DISABLE, &["--timeout", "1s"]), &["on two"]);
+        assert_eq!(nodes[1].ctl(&DISABLE).ok(), "web\n", "the next deploy may repair it");
 
         let waiting = Waiting::start(operator, back, "it has not been registered again");
         holder = hold(&nodes[1], &server);

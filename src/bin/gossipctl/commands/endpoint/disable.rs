@@ -49,7 +49,7 @@ pub(crate) struct DisableArgs {
 pub(super) async fn run(socket: &Path, args: DisableArgs) -> Result<Outcome, Failure> {
     let mut patience = args.patience.start(&args.selection.endpoints, None)?;
     let client = Client::connect(socket).await?;
-    let selection = Selection::from(args.selection);
+    let mut selection = Selection::from(args.selection);
     let own = notes::endpoints_on(&client, "self").await?;
     let leaving = if args.all { in_use(&own) } else { selection.resolve(&client, &own).await? };
 
@@ -63,6 +63,9 @@ pub(super) async fn run(socket: &Path, args: DisableArgs) -> Result<Outcome, Fai
     if args.all {
         change.endpoints(&in_use(&own), "--all").await?;
     } else {
+        // The endpoint of a broken release vanishes with each crash of its command. That must not stop the deploy that repairs it.
+        let missing = selection.take_missing(&own);
+        change.outcome.out.extend(missing.iter().filter_map(|(_, note)| Some(format!("{}\n", note.task.as_ref()?))));
         change.selection(&selection).await?;
     }
     let Change { mut outcome, changed, .. } = change;
