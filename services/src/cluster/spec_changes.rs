@@ -33,7 +33,7 @@ fn entries(update: &Update) -> Option<Vec<&SpecEntry>> {
 }
 
 impl Tables {
-    /// Whom an update concerns, by the tables before or after it. None: it is no change of a spec entry.
+    /// Returns the services that an update concerns, or `None` if it changes no spec entry. `Tables::apply` asks before and after it.
     pub(super) fn concerned_by(&self, update: &Update) -> Option<Concerned> {
         let entries = entries(update)?;
         let Some(register) =
