@@ -26,10 +26,6 @@ use crate::agent::protocol_task::handle::CoreHandle;
 /// Endpoints that get a note for a drain, at most. Notes count against the quota of this node.
 const DRAINED_MAX: usize = 1_024;
 
-fn note_of(endpoint: &Endpoint) -> Option<Note> {
-    serde_json::from_str(endpoint.labels.get(NOTE_LABEL)?).ok()
-}
-
 /// Follows this node's endpoints, for ever.
 pub(super) async fn follow(core: &CoreHandle, ports: &PortWatch, mut updates: Updates) -> Result<(), Stopped> {
     let mut was_drained = false;
@@ -55,7 +51,11 @@ pub(super) async fn follow(core: &CoreHandle, ports: &PortWatch, mut updates: Up
 
 /// A server that was restarted at the end of a drain still counts as healthy, as a check needs seconds to notice that.
 async fn check_again(core: &CoreHandle, ports: &PortWatch, own: &Own) {
-    let noted = own.endpoints.values().filter_map(note_of).filter(|note| note.reason == NoteReason::Drain);
+    let noted = own
+        .endpoints
+        .values()
+        .filter_map(|endpoint| Note::of(&endpoint.labels))
+        .filter(|note| note.reason == NoteReason::Drain);
     let keys: Vec<OwnEndpoint> = noted.map(|note| (note.network, note.id)).collect();
     let sockets = ports.look(&keys).await;
     for key @ (network, id) in keys {
@@ -98,7 +98,7 @@ fn changes(node: &Node, was_drained: bool) -> Vec<(EndpointId, Option<Endpoint>)
     let mut wanted = BTreeMap::new();
     for (name, body) in node.drafted().endpoints_of(me) {
         let Ok(endpoint) = body.endpoint() else { continue };
-        if let Some(note) = note_of(&endpoint).filter(|_| name.network == NetworkId::HOST) {
+        if let Some(note) = Note::of(&endpoint.labels).filter(|_| name.network == NetworkId::HOST) {
             present.insert(name.id, note);
         } else if was_drained
             && wanted.len() < DRAINED_MAX
@@ -121,10 +121,7 @@ fn changes(node: &Node, was_drained: bool) -> Vec<(EndpointId, Option<Endpoint>)
         }
     }
     for (id, note) in wanted.into_iter().filter(|(id, note)| present.get(id) != Some(note)) {
-        let labels = serde_json::to_string(&note).ok().map(|text| (NOTE_LABEL.to_owned(), text)).into_iter().collect();
-        let carrier =
-            Endpoint { task: Some(note.own_task()), state: EndpointState::Disabled, labels, ..Endpoint::default() };
-        changes.push((id, Some(carrier)));
+        changes.push((id, Some(note.carrier())));
     }
     changes
 }

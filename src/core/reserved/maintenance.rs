@@ -106,3 +106,41 @@ pub struct Mark {
     /// These endpoints of the node that has the mark.
     pub endpoints: Vec<EndpointId>,
 }
+
+#[cfg(feature = "json")]
+mod carriers {
+    use serde::Serialize;
+
+    use super::{Labels, Mark, Note};
+    use crate::record::network::{Endpoint, EndpointState};
+    use crate::reserved::{MARK_LABEL, NOTE_LABEL};
+
+    impl Note {
+        /// The note that an endpoint with these labels carries.
+        pub fn of(labels: &Labels) -> Option<Self> {
+            serde_json::from_str(labels.get(NOTE_LABEL)?).ok()
+        }
+
+        /// The endpoint that carries this note.
+        pub fn carrier(&self) -> Endpoint {
+            carrier(self.own_task(), NOTE_LABEL, self)
+        }
+    }
+
+    impl Mark {
+        /// The mark that an endpoint with these labels carries.
+        pub fn of(labels: &Labels) -> Option<Self> {
+            serde_json::from_str(labels.get(MARK_LABEL)?).ok()
+        }
+
+        /// The endpoint with this task that carries this mark.
+        pub fn carrier(&self, task: String) -> Endpoint {
+            carrier(task, MARK_LABEL, self)
+        }
+    }
+
+    fn carrier(task: String, label: &str, value: &impl Serialize) -> Endpoint {
+        let labels = serde_json::to_string(value).ok().map(|text| (label.to_owned(), text)).into_iter().collect();
+        Endpoint { task: Some(task), state: EndpointState::Disabled, labels, ..Endpoint::default() }
+    }
+}

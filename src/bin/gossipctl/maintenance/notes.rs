@@ -1,23 +1,14 @@
-//! Reads and writes the endpoints that carry [notes](Note) and [marks](Mark). The daemon removes a note when its endpoint is back.
+//! Reads and writes the endpoints that carry [notes](Note) and [marks](gossipd_core::reserved::Mark). The daemon removes a note when its endpoint is back.
 
-use gossipd_core::reserved::{MARK_LABEL, Mark, NOTE_LABEL, Note, NoteReason, is_held};
-use serde::Serialize;
+use gossipd_core::reserved::{Note, NoteReason, is_held};
 
 use crate::api::{CHECK_FAILURE_LABEL, Endpoint, EndpointFilter, EndpointSpec, EndpointsRequest};
 use crate::client::{Client, ClientError};
-use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK};
+use crate::record::network::{self, EndpointId, EndpointState, HOST_NETWORK};
 
-pub(crate) fn note_of(endpoint: &Endpoint) -> Option<Note> {
-    serde_json::from_str(endpoint.labels.get(NOTE_LABEL)?).ok()
-}
-
-pub(super) fn mark_of(endpoint: &Endpoint) -> Option<Mark> {
-    serde_json::from_str(endpoint.labels.get(MARK_LABEL)?).ok()
-}
-
-pub(super) fn carrier(task: String, label: &str, value: &impl Serialize) -> EndpointSpec {
-    let labels = serde_json::to_string(value).ok().map(|text| (label.to_owned(), text)).into_iter().collect();
-    EndpointSpec { task: Some(task), state: EndpointState::Disabled, labels, ..EndpointSpec::default() }
+/// The request for the carrier of a note or a mark.
+pub(super) fn spec_of(carrier: network::Endpoint) -> EndpointSpec {
+    EndpointSpec { task: carrier.task, state: carrier.state, labels: carrier.labels, ..EndpointSpec::default() }
 }
 
 /// `None`: the endpoint has no service.
@@ -41,7 +32,7 @@ pub(crate) async fn write(client: &Client, notes: &[Note], remove: Vec<EndpointI
     if notes.is_empty() && remove.is_empty() {
         return Ok(());
     }
-    let set = notes.iter().map(|note| carrier(note.own_task(), NOTE_LABEL, note)).collect();
+    let set = notes.iter().map(|note| spec_of(note.carrier())).collect();
     client.set_endpoints(HOST_NETWORK, &EndpointsRequest { set, remove, wait: None }, None).await.map(drop)
 }
 
@@ -62,6 +53,7 @@ pub(crate) fn why_out(endpoint: Option<&Endpoint>) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use gossipd_core::reserved::Mark;
     use testkit::contract;
 
     use super::*;

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gossipd_core::reserved::{Mark, is_monitored};
+use gossipd_core::reserved::{Mark, Note, is_monitored};
 
-use super::notes::{mark_of, note_of};
 use crate::api::{Endpoint, Member, Offer, tags};
 use crate::record::network::{EndpointId, EndpointState, NetworkId};
 use crate::record::{NodeId, Status};
@@ -71,10 +70,9 @@ impl View {
     /// The members that have a service, in any state, or have taken it out for maintenance.
     pub(super) fn holders(&self, service: &str) -> impl Iterator<Item = NodeId> {
         let present = self.endpoints.iter().filter(move |endpoint| service_of(endpoint) == Some(service));
-        let noted = self
-            .carriers
-            .iter()
-            .filter(move |carrier| note_of(carrier).is_some_and(|note| note.is_held && note.service == service));
+        let noted = self.carriers.iter().filter(move |carrier| {
+            Note::of(&carrier.labels).is_some_and(|note| note.is_held && note.service == service)
+        });
         present.chain(noted).map(|endpoint| endpoint.node).filter(|node| self.is_member(*node))
     }
 }
@@ -120,7 +118,8 @@ impl<'a> Rivals<'a> {
     /// A remaining endpoint that no other command has marked. `yields_to` selects the marks that count.
     pub(super) fn substitute(self, service: &str, yields_to: impl Fn(&Rank) -> bool) -> Option<&'a Endpoint> {
         let live = self.view.carriers.iter().filter(|carrier| carrier.owner_down_since.is_none());
-        let marks = live.filter_map(|carrier| Some(((carrier.node, carrier.task.clone()?), mark_of(carrier)?)));
+        let marks =
+            live.filter_map(|carrier| Some(((carrier.node, carrier.task.clone()?), Mark::of(&carrier.labels)?)));
         let marks: Vec<_> = marks.filter(|(rank, _)| rank != self.rank && yields_to(rank)).collect();
         let port = self.last_of_failing_port(service).map(|taken| &taken.ports);
         let mut fitting = self.remaining(service).filter(|endpoint| port.is_none_or(|port| endpoint.ports == *port));

@@ -13,9 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gossipd_core::reserved::{MARK_LABEL, MARK_TASK_PREFIX};
+use gossipd_core::reserved::MARK_TASK_PREFIX;
 
-use super::notes::carrier;
+use super::notes::spec_of;
 use super::patience::Patience;
 use super::rivals::{Leaving, Rank, Rivals, View, service_of};
 use crate::api::{Endpoint, EndpointFilter, EndpointsRequest, LeaseRequest, Member, MemberFilter};
@@ -228,7 +228,7 @@ impl Waiter<'_> {
         // A restart of the daemon ends the lease.
         let is_published = view.carriers.iter().any(|own| own.node == *me && own.task.as_ref() == Some(task));
         if self.turn.mark.is_none() || !is_published {
-            let endpoints = vec![carrier(task.clone(), MARK_LABEL, &self.leaving.mark(*me))];
+            let endpoints = vec![spec_of(self.leaving.mark(*me).carrier(task.clone()))];
             let request =
                 LeaseRequest { network: HOST_NETWORK.to_owned(), endpoints, grace: Some(MARK_GRACE.to_owned()) };
             self.turn.mark = Some(self.client.lease(&request).await?);

@@ -11,7 +11,7 @@ use gossipd_core::reserved::Note;
 use crate::api::{Endpoint, EndpointFilter};
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::complete;
-use crate::maintenance::notes::{self, is_about, note_of};
+use crate::maintenance::notes::{self, is_about};
 use crate::names::unconfirmed;
 use crate::options::{WaitArgs, reject_duration_as_name};
 use crate::output::{Exit, Failure, Outcome};
@@ -81,7 +81,7 @@ impl Selection {
 
     /// Removes the names that only a note knows, as their endpoints have vanished. Returns these notes, each with its carrier.
     pub(super) fn take_missing(&mut self, own: &[Endpoint]) -> Vec<(EndpointId, Note)> {
-        let notes = own.iter().filter_map(|carrier| Some((carrier.id, note_of(carrier)?)));
+        let notes = own.iter().filter_map(|carrier| Some((carrier.id, Note::of(&carrier.labels)?)));
         let is_named = |note: &Note| {
             self.services.contains(&note.service)
                 || note.task.as_ref().is_some_and(|task| self.references.contains(task))
@@ -116,7 +116,8 @@ pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failu
 
     // Without its note, nothing waits for the endpoint any more.
     let is_void = |note: &Note| removed.iter().any(|endpoint| is_about(note, endpoint));
-    let void = own.iter().filter(|carrier| note_of(carrier).as_ref().is_some_and(is_void)).map(|carrier| carrier.id);
+    let void =
+        own.iter().filter(|carrier| Note::of(&carrier.labels).as_ref().is_some_and(is_void)).map(|carrier| carrier.id);
     match notes::write(&client, &[], void.chain(missing.iter().map(|(carrier, _)| *carrier)).collect()).await {
         Ok(()) => outcome.out.extend(missing.iter().filter_map(|(_, note)| Some(format!("{}\n", note.task.as_ref()?)))),
         Err(error) => outcome.record(error)?,

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use clap::Args;
-use gossipd_core::reserved::{CONTAINER_LABEL, NoteReason, TASK_LABEL, is_held, is_monitored};
+use gossipd_core::reserved::{CONTAINER_LABEL, Note, NoteReason, TASK_LABEL, is_held, is_monitored};
 
 use super::change::{Change, Selection, SelectionArgs};
 use crate::api::Endpoint;
 use crate::client::{Client, EndpointAction};
 use crate::maintenance::confirm::{self, Subject};
-use crate::maintenance::notes::{self, is_about, note_for, note_of};
+use crate::maintenance::notes::{self, is_about, note_for};
 use crate::maintenance::patience::{PatienceArgs, SHORT};
 use crate::maintenance::{Leaving, turn};
 use crate::names::first_names;
@@ -112,9 +112,9 @@ async fn leave_notes(
     let (noted, others): (Vec<_>, Vec<_>) =
         changed.iter().partition(|endpoint| is_all || is_held(&endpoint.labels) && is_monitored(&endpoint.labels));
     let new: Vec<_> = noted.into_iter().filter_map(|endpoint| note_for(endpoint, reason)).collect();
-    let outdated = own
-        .iter()
-        .filter(|carrier| note_of(carrier).is_some_and(|note| others.iter().any(|endpoint| is_about(&note, endpoint))));
+    let outdated = own.iter().filter(|carrier| {
+        Note::of(&carrier.labels).is_some_and(|note| others.iter().any(|endpoint| is_about(&note, endpoint)))
+    });
     notes::write(client, &new, outdated.map(|carrier| carrier.id).collect()).await
 }
 

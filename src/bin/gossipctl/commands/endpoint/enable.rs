@@ -9,7 +9,7 @@ use super::change::{Change, Selection, SelectionArgs, name};
 use crate::api::Endpoint;
 use crate::client::{Client, EndpointAction};
 use crate::maintenance::confirm::{self, Subject};
-use crate::maintenance::notes::{self, is_about, note_of, why_out};
+use crate::maintenance::notes::{self, is_about, why_out};
 use crate::maintenance::patience::{Patience, PatienceArgs, SHORT};
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::Availability;
@@ -79,7 +79,11 @@ pub(super) async fn run(socket: &Path, args: EnableArgs) -> Result<Outcome, Fail
     // An endpoint of `endpoint add --` is missing while its unit restarts. It enables itself.
     let mut awaited = Vec::new();
     if args.all {
-        let noted: Vec<_> = own.iter().filter_map(note_of).filter(|note| note.reason == NoteReason::All).collect();
+        let noted: Vec<_> = own
+            .iter()
+            .filter_map(|carrier| Note::of(&carrier.labels))
+            .filter(|note| note.reason == NoteReason::All)
+            .collect();
         let present = own.iter().filter(|endpoint| noted.iter().any(|note| is_about(note, endpoint)));
         change.endpoints(&Vec::from_iter(present), "--all").await?;
         awaited.extend(noted.iter().map(Awaited::of_note));

@@ -4,13 +4,13 @@
 
 use std::path::Path;
 
-use gossipd_core::reserved::NoteReason;
+use gossipd_core::reserved::{Note, NoteReason};
 
 use super::availability::{AvailabilityArgs, Targets};
 use crate::api::Endpoint;
 use crate::client::{Client, ClientError};
 use crate::maintenance::confirm::{self, Subject};
-use crate::maintenance::notes::{endpoints_on, is_about, note_of, why_out};
+use crate::maintenance::notes::{endpoints_on, is_about, why_out};
 use crate::maintenance::patience::Patience;
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::network::EndpointState;
@@ -89,7 +89,10 @@ async fn wait_until_back(
 }
 
 fn missing_service(node: &str, endpoints: &[Endpoint]) -> Option<Missing> {
-    let mut noted = endpoints.iter().filter_map(note_of).filter(|note| note.reason == NoteReason::Drain);
+    let mut noted = endpoints
+        .iter()
+        .filter_map(|carrier| Note::of(&carrier.labels))
+        .filter(|note| note.reason == NoteReason::Drain);
     noted.find_map(|note| {
         let endpoint = endpoints.iter().find(|endpoint| is_about(&note, endpoint));
         if endpoint.is_some_and(|endpoint| endpoint.state == EndpointState::Disabled) {
