@@ -97,6 +97,11 @@ impl Selection {
     }
 }
 
+/// The output for the result of [`Selection::take_missing`]: each task on a line, as for an endpoint that was changed.
+pub(super) fn task_lines(missing: &[(EndpointId, Note)]) -> String {
+    missing.iter().filter_map(|(_, note)| note.task.as_deref()).flat_map(|task| [task, "\n"]).collect()
+}
+
 /// Runs `endpoint rm`.
 pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failure> {
     let RmArgs { selection, waiting: WaitArgs { wait } } = args;
@@ -119,7 +124,7 @@ pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failu
     let void =
         own.iter().filter(|carrier| Note::of(&carrier.labels).as_ref().is_some_and(is_void)).map(|carrier| carrier.id);
     match notes::write(&client, &[], void.chain(missing.iter().map(|(carrier, _)| *carrier)).collect()).await {
-        Ok(()) => outcome.out.extend(missing.iter().filter_map(|(_, note)| Some(format!("{}\n", note.task.as_ref()?)))),
+        Ok(()) => outcome.out.push_str(&task_lines(&missing)),
         Err(error) => outcome.record(error)?,
     }
     Ok(outcome)

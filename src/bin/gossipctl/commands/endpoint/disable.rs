@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 use gossipd_core::reserved::{CONTAINER_LABEL, Note, NoteReason, TASK_LABEL, is_held, is_monitored};
 
-use super::change::{Change, Selection, SelectionArgs};
+use super::change::{Change, Selection, SelectionArgs, task_lines};
 use crate::api::Endpoint;
 use crate::client::{Client, EndpointAction};
 use crate::maintenance::confirm::{self, Subject};
@@ -65,7 +65,7 @@ pub(super) async fn run(socket: &Path, args: DisableArgs) -> Result<Outcome, Fai
     } else {
         // The endpoint of a broken release vanishes with each crash of its command. That must not stop the deploy that repairs it.
         let missing = selection.take_missing(&own);
-        change.outcome.out.extend(missing.iter().filter_map(|(_, note)| Some(format!("{}\n", note.task.as_ref()?))));
+        change.outcome.out.push_str(&task_lines(&missing));
         change.selection(&selection).await?;
     }
     let Change { mut outcome, changed, .. } = change;
