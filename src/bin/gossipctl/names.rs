@@ -10,6 +10,9 @@ use crate::output::{Exit, Failure};
 use crate::record::NodeId;
 use crate::record::network::NetworkId;
 
+/// Names in one line of a message, at most.
+pub(crate) const NAMED_MAX: usize = 10;
+
 /// Known names of nodes and networks.
 #[derive(Debug, Default)]
 pub(crate) struct Names {

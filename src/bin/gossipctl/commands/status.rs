@@ -14,14 +14,11 @@ use crate::api::{
     ServicesStatus, StatusReport, Upgrade, VolumeTrouble,
 };
 use crate::client::Client;
-use crate::names::first_names;
+use crate::names::{NAMED_MAX, first_names};
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
 use crate::record::{Availability, Status};
 use crate::{findings, services};
-
-/// Names in one line, at most.
-const NAMED_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -20,7 +20,7 @@ use super::patience::Patience;
 use super::rivals::{Leaving, Rank, Rivals, View, service_of};
 use crate::api::{Endpoint, EndpointFilter, EndpointsRequest, LeaseRequest, Member, MemberFilter};
 use crate::client::{Client, ClientError, EndpointLease};
-use crate::names::first_names;
+use crate::names::{NAMED_MAX, first_names};
 use crate::output::{Exit, Failure};
 use crate::record::network::HOST_NETWORK;
 use crate::record::{NodeId, Role};
@@ -31,7 +31,6 @@ const MARK_GRACE: &str = "5s";
 const ACK_WAIT: Duration = Duration::from_secs(1);
 /// More services do not fit into a filter.
 const FILTERED_MAX: usize = 30;
-const NAMED_MAX: usize = 10;
 
 /// The right to go on.
 #[derive(Debug, Default)]

@@ -12,11 +12,9 @@ use crate::maintenance::confirm::{self, Subject};
 use crate::maintenance::notes::{self, is_about, note_for};
 use crate::maintenance::patience::{PatienceArgs, SHORT};
 use crate::maintenance::{Leaving, turn};
-use crate::names::first_names;
+use crate::names::{NAMED_MAX, first_names};
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::network::EndpointState;
-
-const NAMED_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,13 +16,12 @@ use crate::maintenance::confirm::{self, Subject};
 use crate::maintenance::notes::endpoints_on;
 use crate::maintenance::patience::{LONG, Patience};
 use crate::maintenance::{Leaving, turn};
-use crate::names::first_names;
+use crate::names::{NAMED_MAX, first_names};
 use crate::options::wait;
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::network::{EndpointId, EndpointState};
 use crate::record::{Availability, NodeId, Role};
 
-const NAMED_MAX: usize = 10;
 /// Another node claims a task within seconds. If none has after this time, none can take it.
 const CLAIM_TIME: Duration = Duration::from_secs(20);
 

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::api::{ManagerStatus, Member, RegisteredService, RegisteredState, UpdateRequest};
 use crate::client::{Client, ClientError};
 use crate::commands::ca;
-use crate::names::{first_names, node_names, unconfirmed};
+use crate::names::{NAMED_MAX, first_names, node_names, unconfirmed};
 use crate::options::{availability, reject_duration_as_name, role, wait};
 use crate::output::{Exit, Failure, Outcome};
 use crate::record::{Availability, NodeId, Role, Status};
@@ -24,9 +24,6 @@ use crate::{complete, services};
 const PROMOTION_DEADLINE: Duration = Duration::from_secs(15);
 /// Poll interval while waiting for a promotion.
 const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Services that a warning names.
-const SERVICES_NAMED_MAX: usize = 10;
 
 const UPDATE_EXAMPLES: &str = "\
 Examples:
@@ -221,7 +218,7 @@ pub(super) async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Opt
     (!names.is_empty()).then(|| {
         format!(
             "these services have no usable endpoint during the drain: {}; register them on another node, or end the drain with 'gossipctl node activate NODE'",
-            first_names(&names, SERVICES_NAMED_MAX)
+            first_names(&names, NAMED_MAX)
         )
     })
 }
