@@ -27,7 +27,7 @@ const endpoints = times(ENDPOINTS, n => {
 // Each endpoint has failed once. Then a partition has cut off three nodes twice within a minute.
 function history() {
   const ofEndpoint = ({ id, node, service }, n) => ["enabled", "unhealthy", "enabled"].map((state, step) => ({
-    kind: "endpoint", id: `host/${node}/${id}`, what: `endpoint ${service.name}, node${n % NODES}`, node: `node${n % NODES}`, services: [service.name],
+    kind: "endpoint", id: `host/${node}/${id}`, what: `endpoint ${service.name}, node${n % NODES}`, name: service.name, node: `node${n % NODES}`, services: [service.name],
     state, trouble: step === 1, why: step === 1 ? "HTTP status 503" : undefined, time: step ? ago(23 * HOUR_MS - n * 7000 - step * 5000) : "",
   }));
   const steps = [["ready", 30 * HOUR_MS], ["suspect", 60_000], ["down", 57_000], ["ready", 48_000], ["suspect", 30_000], ["down", 27_000], ["ready", 21_000]];

@@ -256,3 +256,31 @@ story("a tag that is down is a problem of its own, and its service is not down",
   await setStatusOfPrimary(200);
   await inView.waitFor({ state: "detached" });
 });
+
+story("events do not depend on the texts of the history, and entries of an earlier version show theirs", 2, async ({ ctl, act, recorded, openTab }) => {
+  await recorded("history", "begins");
+  await ctl("node2", "endpoint", "add", "web", "--task", "web-a", "--port", "80", "--wait");
+  await recorded("endpoint web-a, node2", "enabled");
+  await act("node2", "kill");
+  await recorded("node node2", "down");
+
+  const page = await openTab();
+  async function eventsWith(change) {
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await page.route("**/v1/history*", async route => {
+      const lines = (await (await route.fetch()).text()).split("\n").filter(Boolean);
+      await route.fulfill({ body: lines.map(line => JSON.stringify(change(JSON.parse(line)))).join("\n") });
+    });
+    await page.reload();
+    await page.locator("#events").getByText("is down").waitFor();
+    return page.locator("#events").innerText();
+  }
+
+  const reworded = await eventsWith(entry => ({ ...entry, what: "lorem", why: entry.why && "ipsum; dolor" }));
+  assert.match(reworded, /node2 is down\s+no answer; unusable meanwhile: 1 of web/);
+  assert.match(reworded, /web-a on node2 is enabled/);
+
+  const earlier = await eventsWith(entry => ({ ...entry, name: undefined, cause: undefined, endpoint_counts: undefined }));
+  assert.match(earlier, /node2 is down\s+probe-timeout; unusable meanwhile: 1 of web/);
+  assert.match(earlier, /Endpoint web-a, node2 is enabled/);
+});

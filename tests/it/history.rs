@@ -27,6 +27,11 @@ fn alone() -> Node {
     node
 }
 
+fn entries(node: &Node) -> Vec<Value> {
+    let lines = node.ctl(&["history", "--format", "ndjson"]).ok();
+    lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
 fn stored(node: &Node) -> String {
     let files = fs::read_dir(node.state_dir().join("history")).unwrap();
     files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect()
@@ -67,6 +72,9 @@ fn worker_tells_failures_and_drains_in_order_after_its_restart_and_its_leave() {
         !told.contains("down still") && !told.contains("node a ready") && told.matches("drain").count() == 1,
         "{told}"
     );
+    let down = entries(&nodes[2]).into_iter().find(|entry| entry["node"] == "b" && entry["state"] == "down").unwrap();
+    assert_eq!([&down["services"], &down["endpoint_counts"]], [&json!(["web"]), &json!([1])]);
+    assert!(down["cause"].is_string(), "{down}");
     for filter in [["--service", "web"], ["--node", "b"]] {
         let told = wait_for_output(&nodes[2], &[&["history"], &filter[..]].concat(), "node b down");
         assert!(!told.contains("drain") && told.contains("gossipd did not run"), "{told}");
@@ -85,10 +93,8 @@ fn history_has_each_change_of_state_and_no_value_of_a_register_or_a_label() {
     wait_for_output(&node, &["history", "--all"], "refused");
     ["disable", "rm"].iter().for_each(|verb| drop(node.ctl(&["endpoint", verb, "web"]).ok()));
     history(&node, "endpoint web, a gone");
-    let lines = node.ctl(&["history", "--format", "ndjson"]).ok();
-    let entries = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let states: Vec<_> =
-        entries.filter(|entry| entry["kind"] == "endpoint").map(|entry| entry["state"].clone()).collect();
+        entries(&node).into_iter().filter(|entry| entry["name"] == "web").map(|entry| entry["state"].clone()).collect();
     assert_eq!(states, ["unhealthy", "enabled", "unhealthy", "disabled", "gone"]);
     assert!(stored(&node).contains("register password") && !stored(&node).contains(secret));
 }

@@ -118,7 +118,7 @@ impl Writer<'_> {
         let mut recorder = lock(&self.recorder);
         if self.cursor.is_some() && jump_ms.unsigned_abs() >= JUMP_MS_MIN {
             let direction = if jump_ms > 0 { "ahead" } else { "back" };
-            recorder.add(note(&format!("the clock jumps {} {direction}", difference(jump_ms)), &now()));
+            recorder.add(note("clock-jump", &format!("the clock jumps {} {direction}", difference(jump_ms)), &now()));
         }
         if self.cursor.is_some() && ms_since(asleep) >= JUMP_MS_MIN {
             let begin = gap("gossipd stood still", None, &rfc3339(now_ms.saturating_sub(ms_since(asleep))));

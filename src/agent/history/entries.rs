@@ -24,9 +24,10 @@ fn short(text: &str) -> Option<String> {
     Some(text.chars().take(WHY_CHARS_MAX).collect())
 }
 
-/// A remark about the history itself.
-pub(crate) fn note(text: &str, time: &str) -> Entry {
+/// A remark about the history itself. `cause` is its word for programs.
+pub(crate) fn note(cause: &str, text: &str, time: &str) -> Entry {
     let mut note = entry("note", "note".to_owned(), "history".to_owned(), text);
+    note.cause = Some(cause.to_owned());
     time.clone_into(&mut note.time);
     note
 }
@@ -50,6 +51,7 @@ pub(crate) fn ended(last: Entry, time: &str) -> Entry {
     let is_service = last.kind == "service";
     let mut end = entry(&last.kind, last.id, last.what, if is_service { NO_ENDPOINT } else { Entry::GONE });
     (end.trouble, end.node, end.services, end.time) = (is_service, last.node, last.services, time.to_owned());
+    end.name = last.name;
     end
 }
 
@@ -239,12 +241,16 @@ impl Cluster {
     fn changed_node(&self, member: &Member, cause: Cause, services: &[String]) -> Entry {
         let mut node = self.node(member);
         let absence = member.is_shutting_down().then_some("shutdown").or(member.maintenance_s.map(|_| "restart"));
-        let mut why = match absence.filter(|_| member.status == Status::Suspect) {
-            Some(absence) => format!("{} {absence}", Entry::ANNOUNCED),
+        node.announced = absence.filter(|_| member.status == Status::Suspect).map(str::to_owned);
+        node.cause = Some(cause.word().to_owned());
+
+        let mut why = match &node.announced {
+            Some(absence) => format!("announced {absence}"),
             None => cause.word().to_owned(),
         };
         if node.trouble && !services.is_empty() {
             let shares = self.endpoints.get(&member.id).into_iter().flatten();
+            node.endpoint_counts = shares.clone().map(|(_, count)| *count).collect();
             let shares: Vec<_> = shares.map(|(name, count)| format!("{count} of {name}")).collect();
             why += &format!("; unusable meanwhile: {}", shares.join(", "));
         }
@@ -281,6 +287,7 @@ impl Cluster {
         let id = format!("{}/{}/{}", of.network, of.node, of.id);
         let mut endpoint = entry("endpoint", id, format!("endpoint {name}, {node}"), of.state.word());
         (endpoint.node, endpoint.services) = (Some(node), Vec::from_iter(service));
+        endpoint.name = Some(name);
         endpoint.trouble = of.state == EndpointState::Unhealthy;
         endpoint.why = of.labels.get(CHECK_FAILURE_LABEL).and_then(|why| short(why));
         endpoint

@@ -137,8 +137,9 @@ impl Folder {
 
     /// Stores the objects that exist when the history begins.
     pub(super) fn begin(&self, objects: impl Iterator<Item = Entry>, time: &str) -> io::Result<()> {
-        let create =
-            |(part, _): (&'static str, u64)| Ok((part, Base::create(self.file(part, "base"), &note("begins", time))?));
+        let create = |(part, _): (&'static str, u64)| {
+            Ok((part, Base::create(self.file(part, "base"), &note("begin", "begins", time))?))
+        };
         let mut bases = PARTS.into_iter().map(create).collect::<io::Result<BTreeMap<_, _>>>()?;
         for object in objects {
             bases.get_mut(part_of(&object)).map(|base| base.add(&object)).transpose()?;
@@ -175,7 +176,7 @@ impl Folder {
         if let [base, Some(old), _] = open_part(&self.path, part)? {
             let (last, mut known) = known_in(base.as_ref(), &[Some(old)]);
             let (seq, time) = last.unwrap_or_default();
-            let mut note = note(&format!("earlier changes of {part} are deleted"), &time);
+            let mut note = note(&format!("{part}-deleted"), &format!("earlier changes of {part} are deleted"), &time);
             note.seq = seq;
             let mut next = Base::create(self.file(part, "base"), &note)?;
             known.try_for_each(|entry| next.add(&entry))?;

@@ -25,8 +25,9 @@ fn started(folder: &Path) -> Recorder {
 }
 
 fn entry(kind: &str, id: &str, state: &str) -> HistoryEntry {
-    let mut entry = note(state, &now());
+    let mut entry = note("", state, &now());
     (entry.kind, entry.id) = (kind.to_owned(), id.to_owned());
+    entry.cause = None;
     entry
 }
 
@@ -56,6 +57,8 @@ fn drain_stays_and_the_size_holds_while_endpoints_flap_and_churn() {
     for state in ["drain", "earlier changes of endpoints are deleted"] {
         assert!(all.iter().any(|entry| entry.state == state), "{state}");
     }
+    let causes = Vec::from_iter(all.iter().filter_map(|entry| entry.cause.as_deref()));
+    assert_eq!(causes, ["begin", "endpoints-deleted"]);
     let bytes: u64 = fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
     assert!(bytes < BYTES_MAX, "{bytes}");
     // The only entry of this endpoint is deleted, and its end is still noticed.

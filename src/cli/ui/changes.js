@@ -25,9 +25,9 @@ export const availabilitySetting = member => member?.spec?.find(setting => setti
 function status(member, cause) {
   const node = member.hostname ?? member.id;
   const absence = member.metadata?.["gossipd.shutdown"] ? "shutdown" : member.maintenance_s ? "restart" : "";
-  const why = absence && member.status === "suspect" ? `announced ${absence}` : cause;
+  const announced = absence && member.status === "suspect" ? absence : undefined;
   const trouble = ["suspect", "down"].includes(member.status);
-  return { kind: "node", id: member.id, what: `node ${node}`, state: member.status, trouble, node, why };
+  return { kind: "node", id: member.id, what: `node ${node}`, state: member.status, trouble, node, cause, announced };
 }
 
 /**
@@ -48,9 +48,10 @@ function availability(member) {
 function health(endpoint) {
   const { task, service, state, labels } = endpoint;
   const node = hostname(endpoint.node);
-  const what = `endpoint ${task ?? service?.name ?? endpoint.id}, ${node}`;
+  const name = task ?? service?.name ?? endpoint.id;
+  const what = `endpoint ${name}, ${node}`;
   const services = service ? [service.name] : [];
-  return { kind: "endpoint", id: endpointKey(endpoint), what, state, trouble: state === "unhealthy", node, services, why: labels[FAILURE_LABEL] };
+  return { kind: "endpoint", id: endpointKey(endpoint), what, name, state, trouble: state === "unhealthy", node, services, why: labels[FAILURE_LABEL] };
 }
 
 /**

@@ -18,6 +18,8 @@ import { capitalised, clock, day, dayAndClock, duration } from "./words.js";
 
 // The entries of a list without a filter, at most.
 const ENTRIES_MAX = 2000;
+// The services that the event of a node names, at most.
+const SHARES_MAX = 20;
 // A moment reaches so far to each side, as a share of a strip.
 const MOMENT_SHARE = 1 / 96;
 const MOMENT_MS_MIN = 15_000;
@@ -54,7 +56,7 @@ const NO_LINKS = { link: (_, name, text = name) => quote(text), nodeLink: (id, n
  * @returns {Part[]}
  */
 function subject(entry, { link, nodeLink }) {
-  const { kind, id, what, node, services: [service] = [] } = entry;
+  const { kind, id, what, name, node, services: [service] = [] } = entry;
   if (kind === "service") return [link("service", service)];
   if (kind === "gap") return [`Gap on ${id === PAGE_GAP ? what : log.recorder || hostname(cluster.node)}`];
   if (!node) return [quote(capitalised(what))];
@@ -64,9 +66,9 @@ function subject(entry, { link, nodeLink }) {
     return [owner, field === "label" && quote(`, label ${key.join("/")}`)];
   }
 
-  // The stored history has no field for the task.
-  const task = what.slice("endpoint ".length, -`, ${node}`.length);
-  return [service ? link("service", service, task) : quote(task), " on ", owner];
+  // An entry of an earlier version has only its text.
+  if (!name) return [service ? link("service", service, capitalised(what)) : quote(capitalised(what))];
+  return [service ? link("service", service, name) : quote(name), " on ", owner];
 }
 
 /**
@@ -87,10 +89,11 @@ export function sentence(entries, links = LINKS) {
  * @param {Entry} entry
  * @returns {Part}
  */
-export function reason({ kind, why = "" }) {
-  // The stored history has no field for the cause of a node's change: it is the first word here.
-  const [cause, ...rest] = why.split("; ");
-  const text = kind === "node" ? [CAUSES[cause] ?? cause, ...rest].filter(Boolean).join("; ") : why;
+export function reason({ kind, cause, announced, services = [], endpoint_counts: counts = [], why = "" }) {
+  if (kind !== "node" || !cause) return why && quote(why);
+  const shares = listOf(counts.map((count, place) => `${count} of ${services[place]}`), share => share, SHARES_MAX);
+  const first = announced ? `announced ${announced}` : CAUSES[cause] ?? cause;
+  const text = [first, counts.length > 0 && `unusable meanwhile: ${textOf(shares)}`].filter(Boolean).join("; ");
   return text && quote(text);
 }
 
@@ -100,7 +103,7 @@ function details({ entries: [entry, ...others], times, lastedMs }) {
   const click = state === "down" && lastClick(node, at);
   return dotted(
     by && ["by ", quote(by)],
-    reason(others.length && entry.kind === "node" ? { ...entry, why: entry.why?.split("; ")[0] } : entry),
+    reason(others.length && entry.kind === "node" ? { ...entry, endpoint_counts: [], why: "" } : entry),
     click && `detected ${duration(at - click.at)} after the ${click.word}`,
     state === "down" && previous?.state === "suspect" && Number.isFinite(previous.at) && h("span.whole", {}, `suspect for ${duration(at - previous.at)}`),
     times > 1 && `${times} times`,

@@ -73,13 +73,14 @@ function rebuild() {
 
   const gaps = log.entries.filter(entry => entry.kind === "gap" && entry.trouble);
   log.gaps = gaps.map(gap => [gap.at, isUnwritten(gap) ? Math.max(gap.at, liveFrom) : gap.next?.at ?? Infinity]);
-  /** @param {RegExp} pattern Of the notes that say where the history begins. */
-  const begin = pattern => {
-    const notes = all.filter(entry => entry.kind === "note" && pattern.test(entry.state));
+  /** @param {string[]} causes Of the notes that say where the history begins. A note of an earlier version has none, and may be one of them. */
+  const begin = causes => {
+    const notes = all.filter(({ kind, cause }) => kind === "note" && (!cause || causes.includes(cause)));
     return Math.min(liveFrom, recorded ? Math.max(...notes.map(note => note.at)) : Infinity);
   };
-  log.nodesFrom = begin(/^begins|(nodes|settings) are deleted/);
-  log.endpointsFrom = begin(/^begins|are deleted/);
+  const ofNodes = ["begin", "nodes-deleted", "settings-deleted"];
+  log.nodesFrom = begin(ofNodes);
+  log.endpointsFrom = begin([...ofNodes, "endpoints-deleted"]);
 }
 
 /** Reads the history again. */

@@ -157,6 +157,7 @@
  * @property {string} kind
  * @property {string} id
  * @property {string} what
+ * @property {string} [name] Of an endpoint.
  * @property {string} state
  * @property {number} at In milliseconds; `-Infinity` for a state from before the history.
  * @property {number} [seq]
@@ -165,6 +166,9 @@
  * @property {string[]} [services]
  * @property {string} [version_string]
  * @property {string} [by]
+ * @property {string} [cause]
+ * @property {string} [announced]
+ * @property {number[]} [endpoint_counts] For each of `services`.
  * @property {string} [why]
  * @property {string} [after]
  * @property {number} [count]

@@ -19,6 +19,10 @@ pub struct HistoryEntry {
     pub id: String,
     /// The object, for people: `node swarm2`.
     pub what: String,
+    /// The name of an endpoint: its task, or else its service, or else its id. Entries that gossipd 0.10.0 or earlier has stored lack
+    /// `name`, `endpoint_counts`, `cause` and `announced`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Its new state. `gone`: it has ceased to exist, or a finding or gap has ended.
     pub state: String,
     /// The state is a disturbance, which lasts until the next entry about the object.
@@ -30,6 +34,9 @@ pub struct HistoryEntry {
     /// The services that the change concerns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<String>,
+    /// For each of `services`, the number of its endpoints that are unusable while their node is suspect or down.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoint_counts: Vec<usize>,
     /// Version of a setting or a register.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
@@ -42,7 +49,14 @@ pub struct HistoryEntry {
     /// The user who has asked for it, if that was on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<u32>,
-    /// Cause or reason.
+    /// Of a node: the `cause` of its change in the event stream, such as `probe-timeout`. Of a note: `begin`, `settings-deleted`,
+    /// `nodes-deleted`, `endpoints-deleted` or `clock-jump`. A newer daemon may have others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// What a suspect node has announced: `shutdown` or `restart`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub announced: Option<String>,
+    /// Cause or reason, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// The change has happened in a gap: between this time and `time`.
@@ -56,8 +70,6 @@ pub struct HistoryEntry {
 impl HistoryEntry {
     /// The state of an object that has ceased to exist.
     pub const GONE: &'static str = "gone";
-    /// The begin of `why`, if a node is suspect after it has announced a shutdown or a restart.
-    pub const ANNOUNCED: &'static str = "announced";
 }
 
 /// Query of `GET /v1/history`. Gaps and notes match each node and service.

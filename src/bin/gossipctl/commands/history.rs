@@ -100,8 +100,7 @@ fn short_suspicions(entries: &[HistoryEntry]) -> HashSet<usize> {
     for (at, entry) in entries.iter().enumerate().rev().filter(|(_, entry)| entry.kind == "node") {
         let end = next.insert(&entry.id, &entry.time);
         let is_long = || end.and_then(|end| between(&entry.time, end)).is_some_and(|length| length >= SUSPICION_MIN);
-        let is_announced = entry.why.as_ref().is_some_and(|why| why.starts_with(HistoryEntry::ANNOUNCED));
-        short.extend((entry.state == "suspect" && !is_announced && !is_long()).then_some(at));
+        short.extend((entry.state == "suspect" && entry.announced.is_none() && !is_long()).then_some(at));
     }
     short
 }
@@ -295,6 +294,19 @@ mod tests {
             ("gap", "0 isolated, 3 gone, 4 isolated, 6 gone", "isolated 3s; isolated 2s"),
         ] {
             assert_eq!(folded(kind, changes), expected, "{changes}");
+        }
+    }
+
+    #[test]
+    fn short_suspicion_has_a_row_if_it_was_announced_whatever_its_text_says() {
+        for (announced, why, expected) in [(Some("restart"), "any words", 1), (None, "announced restart", 0)] {
+            let mut entry = HistoryEntry::default();
+            entry.kind = "node".to_owned();
+            entry.state = "suspect".to_owned();
+            entry.trouble = true;
+            entry.announced = announced.map(str::to_owned);
+            entry.why = Some(why.to_owned());
+            assert_eq!(rows(&[entry]).len(), expected, "{why}");
         }
     }
 
