@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use gossipd_client::api::{DEFAULT_PORT, InitRequest, JoinRequest, MemberFilter, Members, NodeOptions};
+use gossipd_client::api::{DEFAULT_PORT, InitRequest, JoinRequest, MemberFilter, Members, NodeOptions, ProblemCause};
 use gossipd_client::client::{Client, ClientError};
 use gossipd_core::record::Status;
 use nix::errno::Errno;
@@ -256,11 +256,13 @@ async fn start(args: &DevArgs, scratch: &Path, nodes: &mut Vec<DevNode>) -> anyh
 
 /// A daemon whose port is taken advises an option that this command does not have.
 fn with_own_option(error: ClientError) -> anyhow::Error {
-    match error.to_string().split_once("; ") {
-        Some((what, advice)) if advice.contains("--listen-addr") => {
+    match error {
+        ClientError::Problem(problem) if problem.cause == Some(ProblemCause::AddressInUse) => {
+            // The remedies of a message follow its first semicolon.
+            let what = problem.detail.split(';').next().unwrap_or_default();
             anyhow::anyhow!("{what}; 'gossipd dev --port 0' takes free ports")
         }
-        _ => error.into(),
+        error => error.into(),
     }
 }
 

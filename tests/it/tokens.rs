@@ -363,3 +363,24 @@ fn join_token_is_read_from_file_environment_and_stdin() {
         assert!(!node.log().contains(token), "the log of {} contains the token", node.name);
     }
 }
+
+#[test]
+fn refused_request_has_its_cause_as_a_word() {
+    let (manager, other, joiner) = (Node::started("a"), Node::started("b"), Node::started("c"));
+    manager.init();
+    other.init();
+    let rotated = manager.token("worker");
+    manager.ctl(&["join-token", "--rotate", "worker"]).ok();
+
+    let cause = |node: &Node, path, body: serde_json::Value| node.post(path, &body.to_string()).json()["cause"].take();
+    for (token, expected) in [
+        ("", "token-missing"),
+        ("word", "token-malformed"),
+        (&rotated, "token-unknown"),
+        (&other.token("worker"), "other-cluster"),
+    ] {
+        let body = serde_json::json!({ "token": token, "remotes": [manager.addr().to_string()] });
+        assert_eq!(cause(&joiner, "/v1/cluster/join", body), expected);
+    }
+    assert_eq!(cause(&manager, "/v1/cluster/unlock", serde_json::json!({ "key": "word" })), "not-locked");
+}

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::api::{Api, check_version, role};
 use super::http::Request;
+use super::phrases::in_dockers_words;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::index::Group;
 use crate::model::document::version_index;
@@ -271,7 +272,7 @@ impl Api {
         }
         self.refuse_second_swarm().await?;
         let remotes = field(body, "RemoteAddrs").as_array().into_iter().flatten().filter_map(address).collect();
-        self.client.join(&JoinRequest { token, remotes, node: options(body)? }).await?;
+        self.client.join(&JoinRequest { token, remotes, node: options(body)? }).await.map_err(in_dockers_words)?;
         // The first full-state sync brings the services and nodes. The node is a member in any case.
         let mut changes = self.tables.changes();
         let has_joined = async {
@@ -292,7 +293,7 @@ impl Api {
         left.map_err(|error| match kind(&error) {
             Some(ProblemKind::NotInCluster) => refuse(503, "This node is not part of a swarm"),
             // Docker's status for the last manager, too.
-            Some(ProblemKind::Conflict) => refuse(503, error.to_string()),
+            Some(ProblemKind::Conflict) => Refusal { status: 503, ..in_dockers_words(error) },
             _ => error.into(),
         })?;
         Ok(Value::Null)

@@ -1,30 +1,46 @@
 //! The words by which programs know an error of Docker. They come before gossipd's own text.
 
+use gossipd::api::ProblemCause;
+use gossipd::client::ClientError;
+
 use super::refusal::{Refusal, refuse};
 
-const NEEDS_TOKEN: &str = "A valid join token is necessary to join this cluster";
-const INVALID_TOKEN: &str = "invalid join token";
-const INVALID_KEY: &str = "swarm could not be unlocked: invalid key provided";
+const fn phrase(cause: ProblemCause) -> Option<&'static str> {
+    Some(match cause {
+        ProblemCause::TokenMissing | ProblemCause::TokenUnknown => {
+            "A valid join token is necessary to join this cluster"
+        }
+        ProblemCause::TokenMalformed => "invalid join token",
+        ProblemCause::OtherCluster => "remote CA does not match fingerprint",
+        ProblemCause::AddressInUse => "bind: address already in use",
+        ProblemCause::AddressUnspecified => "advertise address must be a non-zero IP address or network interface",
+        ProblemCause::Locked => "Swarm is encrypted and locked. Please unlock it first",
+        ProblemCause::NotLocked => "swarm is not locked",
+        ProblemCause::WrongKey => "swarm could not be unlocked: invalid key provided",
+        _ => return None,
+    })
+}
 
-/// A part of gossipd's text, and Docker's phrase. The kinds of gossipd's problems are too coarse for this.
-const PHRASES: [(&str, &str); 11] = [
-    ("needs a join token", NEEDS_TOKEN),
-    ("join token is not valid", NEEDS_TOKEN),
-    ("join token is malformed", INVALID_TOKEN),
-    ("join token was copied wrongly", INVALID_TOKEN),
-    ("another cluster than the join token", "remote CA does not match fingerprint"),
-    ("the address is in use", "bind: address already in use"),
-    ("0.0.0.0 cannot be advertised", "advertise address must be a non-zero IP address or network interface"),
-    ("this node is not locked", "swarm is not locked"),
-    ("this is no unlock key", INVALID_KEY),
-    ("this key does not unlock", INVALID_KEY),
-    ("this manager is locked", "Swarm is encrypted and locked. Please unlock it first"),
-];
+/// The daemon's refusal of `init`, `join`, `leave` or `unlock`.
+pub(super) fn in_dockers_words(error: ClientError) -> Refusal {
+    if let ClientError::Problem(problem) = &error
+        && let Some(phrase) = problem.cause.and_then(phrase)
+    {
+        return refuse(problem.status, format!("{phrase}: {problem}"));
+    }
+    error.into()
+}
 
-/// A refusal of `init`, `join`, `leave` or `unlock`.
-pub(super) fn in_dockers_words(refusal: Refusal) -> Refusal {
-    match PHRASES.iter().find(|(own, _)| refusal.message.contains(own)) {
-        Some((_, phrase)) => refuse(refusal.status, format!("{phrase}: {refusal}")),
-        None => refusal,
+#[cfg(test)]
+mod tests {
+    use gossipd::api::ProblemKind;
+
+    use super::*;
+
+    #[test]
+    fn cause_decides_the_phrase_whatever_the_text_says() {
+        let told = |text, cause| in_dockers_words(ProblemKind::Conflict.problem(text).with_cause(cause).into()).message;
+        assert_eq!(told("any words", Some(ProblemCause::NotLocked)), "swarm is not locked: any words");
+        assert_eq!(told("this node is not locked", None), "this node is not locked");
     }
 }

@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use super::api::Api;
 use super::http::Request;
-use super::phrases::in_dockers_words;
 use super::refusal::{Reply, refuse};
 use crate::blobs::Kind;
 use crate::model::json::field;
@@ -30,12 +29,12 @@ impl Api {
         let reply = match (request.method.as_str(), path.as_slice()) {
             ("GET", ["info"]) => self.info().await,
             ("GET", ["swarm"]) => self.swarm().await,
-            ("POST", ["swarm", "init"]) => self.init(&request.body).await.map_err(in_dockers_words),
-            ("POST", ["swarm", "join"]) => self.join(&request.body).await.map_err(in_dockers_words),
-            ("POST", ["swarm", "leave"]) => self.leave(request).await.map_err(in_dockers_words),
+            ("POST", ["swarm", "init"]) => self.init(&request.body).await,
+            ("POST", ["swarm", "join"]) => self.join(&request.body).await,
+            ("POST", ["swarm", "leave"]) => self.leave(request).await,
             ("POST", ["swarm", "update"]) => self.update_swarm(request).await,
             ("GET", ["swarm", "unlockkey"]) => self.unlock_key().await,
-            ("POST", ["swarm", "unlock"]) => self.unlock(&request.body).await.map_err(in_dockers_words),
+            ("POST", ["swarm", "unlock"]) => self.unlock(&request.body).await,
             (_, ["swarm", ..]) => Err(refuse(404, "page not found")),
             ("GET", ["nodes"]) => self.nodes(request).await,
             ("GET", ["nodes", node]) => self.node(node).await,

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::api::{Api, check_version};
 use super::http::Request;
 use super::nodes::{cert_expiry, init_request};
+use super::phrases::in_dockers_words;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::documents::Change;
 use crate::cluster::writer::Writer;
@@ -187,7 +188,7 @@ impl Api {
         }
         self.refuse_member().await?;
         self.refuse_second_swarm().await?;
-        let id = self.client.init(&request).await?.node_id;
+        let id = self.client.init(&request).await.map_err(in_dockers_words)?.node_id;
         self.write_cluster(spec).await?;
         self.change_daemon_settings(spec, autolock).await?;
         Ok(json!(id))
@@ -197,18 +198,23 @@ impl Api {
     /// takes over if no manager answers.
     async fn become_only_manager(&self, role: Role) -> Result<(), Refusal> {
         if role == Role::Worker {
-            return Ok(self.client.force_cluster(&ForceClusterRequest::default()).await.map(drop)?);
+            return self
+                .client
+                .force_cluster(&ForceClusterRequest::default())
+                .await
+                .map(drop)
+                .map_err(in_dockers_words);
         }
         for other in self.members().await?.iter().filter(|member| member.role == Some(Role::Manager) && !member.is_self)
         {
             let demotion = UpdateRequest { role: Some(Role::Worker), ..UpdateRequest::default() };
-            self.client.update_member(&other.id.to_string(), &demotion, None).await?;
+            self.client.update_member(&other.id.to_string(), &demotion, None).await.map_err(in_dockers_words)?;
         }
         Ok(())
     }
 
     pub(super) async fn unlock(&self, body: &Value) -> Reply {
-        self.client.unlock(text(field(body, "UnlockKey"))).await?;
+        self.client.unlock(text(field(body, "UnlockKey"))).await.map_err(in_dockers_words)?;
         self.blobs.follow_lock(&self.client).await?;
         Ok(Value::Null)
     }

@@ -13,7 +13,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use gossipd_client::api::{ForceClusterRequest, ForceClusterResponse, Member, NamedNode, Problem, ProblemKind};
+use gossipd_client::api::{
+    ForceClusterRequest, ForceClusterResponse, Member, NamedNode, Problem, ProblemCause, ProblemKind,
+};
 use gossipd_core::driver::InSlot;
 use gossipd_core::node::{Command, Node, SpecChange};
 use gossipd_core::record::spec::{CaPhase, CaStep, SpecValue, Subject};
@@ -57,7 +59,9 @@ impl Daemon {
         if !force {
             if membership.trust.is_locked() {
                 let lost = "its sealed secrets are lost for ever";
-                return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {FORCE}; {lost}")));
+                return Err(ProblemKind::Conflict
+                    .problem(format!("{LOCKED}. {FORCE}; {lost}"))
+                    .with_cause(ProblemCause::Locked));
             }
             refuse_if_managed(!own.is_empty(), &others)?;
             refuse_if_answered(membership, &listed).await?;

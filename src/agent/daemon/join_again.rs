@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use gossipd_client::api::{JoinRequest, JoinResponse, NodeOptions, Problem, ProblemKind};
+use gossipd_client::api::{JoinRequest, JoinResponse, NodeOptions, Problem, ProblemCause, ProblemKind};
 use gossipd_core::node::{Command, Node, RpcError};
 use gossipd_core::record::{ClusterId, NodeId, Role};
 use gossipd_core::wire::certificate::{Anchor, ca_digest};
@@ -52,7 +52,9 @@ impl Daemon {
         let JoinRequest { token, remotes, node: options } = request;
         if membership.trust.is_locked() {
             let otherwise = "Without the unlock key, run 'gossipctl leave --force', and join as a new node";
-            return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
+            return Err(ProblemKind::Conflict
+                .problem(format!("{LOCKED}. {otherwise}"))
+                .with_cause(ProblemCause::Locked));
         }
         let stored = membership.trust.stored();
         let (before, options) = (stored.options.known(), with_addresses(&stored, options)?);
@@ -177,7 +179,7 @@ impl Daemon {
                 }
             }
         }
-        Err(join_problem(JoinError::Unreachable { tried: Vec::new(), unanswered }, failures))
+        Err(join_problem(JoinError::Unreachable { tried: Vec::new(), unanswered, has_other_cluster: false }, failures))
     }
 
     /// Asks a manager for a new certificate. Changes nothing on this node.

@@ -25,7 +25,7 @@ use gossipd_client::api::boot_id;
 use gossipd_client::api::watch::CloseReason;
 use gossipd_client::api::{
     InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, NodeOptions, Problem,
-    ProblemKind,
+    ProblemCause, ProblemKind,
 };
 use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, CaError, random};
 use gossipd_core::driver::{Boot, Company, Driver, Machine, OwnEndpoint};
@@ -69,7 +69,7 @@ use super::protocol_task::{self, TaskEnv};
 use super::security::autolock::LOCKED;
 use super::security::founder::{self, Damaged, FounderToken};
 use super::security::join::{self, JoinError, Joined};
-use super::security::join_token::{Token, TokenError};
+use super::security::join_token::{Refusal, Token, TokenError};
 use super::security::lost_managers;
 use super::security::standing::{self, Surroundings};
 use super::security::unlock_key::UnlockKey;
@@ -229,11 +229,15 @@ fn new_id() -> Result<NodeId, Problem> {
 }
 
 fn address_problem(error: &AddrError) -> Problem {
-    ProblemKind::BadRequest.problem(error.to_string())
+    let is_unspecified = matches!(error, AddrError::NotReachable(ip) if ip.is_unspecified());
+    ProblemKind::BadRequest
+        .problem(error.to_string())
+        .with_cause(is_unspecified.then_some(ProblemCause::AddressUnspecified))
 }
 
 fn bind_problem(error: &BindError) -> Problem {
-    ProblemKind::Conflict.problem(error.to_string())
+    let is_in_use = matches!(error, BindError::InUse { .. });
+    ProblemKind::Conflict.problem(error.to_string()).with_cause(is_in_use.then_some(ProblemCause::AddressInUse))
 }
 
 impl Daemon {
@@ -490,7 +494,7 @@ impl Daemon {
         if token.is_empty() {
             return Err(ProblemKind::BadRequest.problem(
                 "this node is in no cluster, so it needs a join token: 'gossipctl join-token worker' on a manager prints it",
-            ));
+            ).with_cause(ProblemCause::TokenMissing));
         }
         let token = parse_token(&token)?;
         check_remotes(&remotes)?;
@@ -545,7 +549,7 @@ impl Daemon {
         tokio::select! {
             joined = timeout(JOIN_DEADLINE, asked) => joined.unwrap_or_else(|_| {
                 let tried = format!("the join was given up after {} s", JOIN_DEADLINE.as_secs());
-                Err(JoinError::Unreachable { tried: vec![tried], unanswered: None })
+                Err(JoinError::Unreachable { tried: vec![tried], unanswered: None, has_other_cluster: false })
             }),
             () = self.stopping() => {
                 Err(JoinError::Address(ProblemKind::Conflict.problem("the daemon is shutting down")))
@@ -790,7 +794,9 @@ impl Daemon {
         let membership = self.member()?;
         if membership.trust.is_locked() && !force {
             let otherwise = "With --force it leaves anyway, and the secrets that only it has are lost";
-            return Err(ProblemKind::Conflict.problem(format!("{LOCKED}. {otherwise}")));
+            return Err(ProblemKind::Conflict
+                .problem(format!("{LOCKED}. {otherwise}"))
+                .with_cause(ProblemCause::Locked));
         }
         if membership.trust.role() == Role::Manager {
             if !force {
@@ -919,9 +925,15 @@ fn parse_token(text: &str) -> Result<Token, Problem> {
         return token.ok_or_else(|| ProblemKind::BadRequest.problem(Damaged.to_string()));
     }
     if let Some(mistyped) = mistyped(text) {
-        return Err(ProblemKind::BadRequest.problem(format!("the join token was copied wrongly: {mistyped}")));
+        let problem = ProblemKind::BadRequest.problem(format!("the join token was copied wrongly: {mistyped}"));
+        return Err(problem.with_cause(ProblemCause::TokenMalformed));
     }
-    text.parse().map_err(|error: TokenError| ProblemKind::BadRequest.problem(error.to_string()))
+    text.parse().map_err(|error: TokenError| {
+        let is_malformed = matches!(error, TokenError::Prefix | TokenError::Parts | TokenError::Mistyped);
+        ProblemKind::BadRequest
+            .problem(error.to_string())
+            .with_cause(is_malformed.then_some(ProblemCause::TokenMalformed))
+    })
 }
 
 /// Checks the syntax of the remotes of a join.
@@ -941,10 +953,16 @@ fn already_in_cluster(cluster: ClusterId) -> Problem {
 /// The problem for a failed join. `failures` are the remotes that were skipped before any connection.
 fn join_problem(error: JoinError, mut failures: Vec<String>) -> Problem {
     match error {
+        JoinError::Refused { ref reason, .. } if Refusal::is_unknown(reason) => {
+            ProblemKind::Refused.problem(error.to_string()).with_cause(ProblemCause::TokenUnknown)
+        }
         JoinError::Refused { .. } | JoinError::NoWayBack { .. } => ProblemKind::Refused.problem(error.to_string()),
-        JoinError::Unreachable { tried, unanswered } => {
+        JoinError::Unreachable { tried, unanswered, has_other_cluster } => {
             failures.extend(tried);
-            ProblemKind::Unreachable.problem(JoinError::Unreachable { tried: failures, unanswered }.to_string())
+            let error = JoinError::Unreachable { tried: failures, unanswered, has_other_cluster };
+            ProblemKind::Unreachable
+                .problem(error.to_string())
+                .with_cause(has_other_cluster.then_some(ProblemCause::OtherCluster))
         }
         JoinError::Address(problem) => problem,
         JoinError::Trust(error) => Problem::internal(error),

@@ -153,7 +153,11 @@ impl Daemon {
                 tried.push(format!("{} (no address yet)", self.settings.join_remotes.join(", ")));
             }
             let unanswered = failed.iter().find(|(_, error)| error.outcome() == RpcError::Unreachable);
-            join_problem(JoinError::Unreachable { tried, unanswered: unanswered.map(|(addr, _)| *addr) }, Vec::new())
+            let unanswered = unanswered.map(|(addr, _)| *addr);
+            join_problem(
+                JoinError::Unreachable { tried, unanswered, has_other_cluster: !others.is_empty() },
+                Vec::new(),
+            )
         } else {
             let remotes = members.iter().map(|answer| answer.addr.to_string()).collect();
             let request = JoinRequest { token: token.to_string(), remotes, node: NodeOptions::default() };

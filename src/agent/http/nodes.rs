@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use gossipd_client::api::{
-    Member, Problem, ProblemKind, RemoveRequest, RemoveResponse, Specs, UpdateRequest, UpdateResponse, parse_time,
+    Member, Problem, ProblemCause, ProblemKind, RemoveRequest, RemoveResponse, Specs, UpdateRequest, UpdateResponse,
+    parse_time,
 };
 use gossipd_core::driver::rotates_with_demotion;
 use gossipd_core::node::{self as core_node, SpecChange};
@@ -145,7 +146,11 @@ async fn update(membership: &Membership, reference: &str, request: UpdateRequest
 
 /// Refuses a locked manager, which other checks would call a worker.
 pub(super) fn check_unlocked(membership: &Membership) -> Result<(), Problem> {
-    if membership.trust.is_locked() { Err(ProblemKind::NotManager.problem(LOCKED)) } else { Ok(()) }
+    if membership.trust.is_locked() {
+        Err(ProblemKind::NotManager.problem(LOCKED).with_cause(ProblemCause::Locked))
+    } else {
+        Ok(())
+    }
 }
 
 /// A locked manager may make the changes of a worker. For other changes, it is told to unlock.

@@ -9,9 +9,9 @@ use utoipa::openapi::schema::{AdditionalProperties, Object, Schema};
 use utoipa::openapi::{Content, KnownFormat, OpenApi, Ref, RefOr, Required, SchemaFormat};
 
 /// Fields of replies that may be missing. This daemon always sends all other fields, perhaps as null.
-const LEFT_OUT: [&str; 3] = ["candidates", "complete", "restart_grace_s"];
+const LEFT_OUT: [&str; 2] = ["complete", "restart_grace_s"];
 /// Replies that leave out each field without a value. Their types say which fields are required.
-const SPARSE: [&str; 1] = ["HistoryEntry"];
+const SPARSE: [&str; 2] = ["HistoryEntry", "Problem"];
 /// The enum value that clients use for unknown words. The daemon never sends it.
 const UNKNOWN_WORD: &str = "other";
 

@@ -269,6 +269,8 @@ pub(crate) enum JoinError {
         tried: Vec<String>,
         /// The first address that did not answer at all.
         unanswered: Option<SocketAddr>,
+        /// One of them has another CA than the token.
+        has_other_cluster: bool,
     },
     /// This node cannot use the local address of the connection to the manager. The manager has not seen the secret.
     #[error(transparent)]
@@ -318,6 +320,7 @@ pub(crate) async fn ask_to_join(
     let config = tls::joiner(token.ca_digest).map_err(TrustError::from)?;
     let mut queue = remotes;
     let (mut failures, mut unanswered) = (Vec::new(), None);
+    let mut has_other_cluster = false;
     let mut at = 0;
     while let Some(addr) = queue.get(at).copied() {
         at += 1;
@@ -327,6 +330,7 @@ pub(crate) async fn ask_to_join(
                 if error.outcome() == RpcError::Unreachable {
                     unanswered = unanswered.or(Some(addr));
                 }
+                has_other_cluster |= matches!(error, StreamError::WrongCluster);
                 failures.push(format!("{addr} ({error})"));
                 continue;
             }
@@ -373,7 +377,7 @@ pub(crate) async fn ask_to_join(
             Err(error) => failures.push(format!("{addr} ({error})")),
         }
     }
-    Err(JoinError::Unreachable { tried: failures, unanswered })
+    Err(JoinError::Unreachable { tried: failures, unanswered, has_other_cluster })
 }
 
 /// Connects to a member, which may be busy: until the end of the handshake, it has seen no request.

@@ -100,12 +100,23 @@ impl FromStr for Token {
     }
 }
 
+/// How the text of [`Refusal::Unknown`] begins. It is part of the wire format: a manager of 0.10.0 refuses with a text only, and a joiner
+/// of that version reads no other reply.
+const UNKNOWN: &str = "join token is not valid";
+
+impl Refusal {
+    /// Whether a manager has answered with [`Self::Unknown`].
+    pub(crate) fn is_unknown(reason: &str) -> bool {
+        reason.starts_with(UNKNOWN)
+    }
+}
+
 /// Why a secret is refused. The text is for the joiner.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// No valid token of this cluster has this secret.
     #[error(
-        "join token is not valid: this cluster never issued it, or it was rotated or revoked; get one with 'gossipctl join-token worker' on a manager"
+        "{UNKNOWN}: this cluster never issued it, or it was rotated or revoked; get one with 'gossipctl join-token worker' on a manager"
     )]
     Unknown,
     /// The token has expired.

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use gossipd_client::api::{Problem, ProblemKind};
+use gossipd_client::api::{Problem, ProblemCause, ProblemKind};
 use gossipd_core::ca::{CERT_EXPIRY_MAX, CERT_EXPIRY_MIN};
 use gossipd_core::node::{Member, Node, SpecChange};
 use gossipd_core::record::Role;
@@ -142,11 +142,12 @@ pub(crate) async fn unlock(trust: &Trust, core: &CoreHandle, key: &str) -> Resul
     {
         let _held = trust.settings_lock.lock().await;
         if !trust.is_locked() {
-            return Err(ProblemKind::Conflict.problem("this node is not locked"));
+            return Err(ProblemKind::Conflict.problem("this node is not locked").with_cause(ProblemCause::NotLocked));
         }
-        let key = key.parse().map_err(|reason: String| ProblemKind::BadRequest.problem(reason))?;
+        let wrong_key = |reason: String| ProblemKind::BadRequest.problem(reason).with_cause(ProblemCause::WrongKey);
+        let key = key.parse().map_err(wrong_key)?;
         trust.unlock(key, SystemTime::now()).await.map_err(|error| match error {
-            TrustError::Refused(reason) => ProblemKind::BadRequest.problem(reason),
+            TrustError::Refused(reason) => wrong_key(reason),
             error => error.into(),
         })?;
     }

@@ -53,7 +53,7 @@ pub use self::network::{
     Networks, PING_LABEL, Port, REMOVAL_LABEL_PREFIX, ReplaceRequest, SOCKET_LABEL, STAYS_LABEL, Service,
     SetStateQuery, WaitQuery, boot_id,
 };
-pub use self::problem::{PROBLEM_JSON, Problem, ProblemKind, shorten};
+pub use self::problem::{PROBLEM_JSON, Problem, ProblemCause, ProblemKind, shorten};
 pub use self::services::{
     ContainerService, ContainerState, CrashLoop, GoneService, RegisteredService, RegisteredState, RegisteredTag,
     ServiceCause, ServiceRow, ServiceState, ServicesStatus, VolumeTrouble, VolumesStatus, WaitingSlots,

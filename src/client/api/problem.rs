@@ -45,6 +45,38 @@ pub struct Problem {
     /// Possible matches: nodes that match an ambiguous name, or existing paths.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub candidates: Vec<String>,
+    /// A finer cause than the type. Only some problems of `init`, `join`, `leave` and `unlock`, and those of a locked manager, have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ProblemCause>,
+}
+
+/// The cause of a [`Problem`], for programs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub enum ProblemCause {
+    /// The request has no join token.
+    TokenMissing,
+    /// The text is no join token.
+    TokenMalformed,
+    /// The cluster never issued the join token, or it was rotated or revoked.
+    TokenUnknown,
+    /// A remote has another CA than the join token.
+    OtherCluster,
+    /// Another process uses the address to listen on.
+    AddressInUse,
+    /// The address to advertise is the unspecified one, such as `0.0.0.0`.
+    AddressUnspecified,
+    /// This manager is locked.
+    Locked,
+    /// This node is not locked.
+    NotLocked,
+    /// The text is no unlock key, or not that of this manager.
+    WrongKey,
+    /// A cause of a newer daemon.
+    #[serde(other)]
+    Other,
 }
 
 /// Types of [`Problem`], each with a code, an HTTP status and a title.
@@ -133,6 +165,7 @@ impl ProblemKind {
             title: title.to_owned(),
             detail: shorten(detail.into()),
             candidates: Vec::new(),
+            cause: None,
         }
     }
 }
@@ -147,6 +180,12 @@ impl Problem {
     pub fn known_kind(&self) -> Option<ProblemKind> {
         let code = self.kind.strip_prefix("urn:gossipd:problem:")?;
         ProblemKind::ALL.into_iter().find(|kind| kind.code() == code)
+    }
+
+    /// Sets the cause.
+    #[must_use]
+    pub fn with_cause(self, cause: impl Into<Option<ProblemCause>>) -> Self {
+        Self { cause: cause.into(), ..self }
     }
 
     /// Sets the possible matches.
