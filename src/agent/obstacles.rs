@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixStream};
 use std::path::Path;
 
-use gossipd_client::api::{DEFAULT_SOCKET, NodeOptions};
+use gossipd_client::api::{DEFAULT_SOCKET, NodeOptions, ProblemKind};
 use nix::unistd::{AccessFlags, Gid, Uid, User, access, getegid, geteuid, getgroups};
 use tokio::net::TcpListener;
 
@@ -208,9 +208,10 @@ impl Machine<'_> {
                 _ => format!("join.token_file {}", path.display()),
             },
         };
-        read_token(source).await.map(drop).map_err(|problem| {
-            let detail = problem.detail;
-            if detail.contains(&place) { detail } else { format!("{place}: {detail}") }
+        read_token(source).await.map(drop).map_err(|problem| match problem.known_kind() {
+            Some(ProblemKind::BadRequest) => format!("{place}: {problem}"),
+            // The error of a file that cannot be read names that file.
+            _ => problem.detail,
         })
     }
 }

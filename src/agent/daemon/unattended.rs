@@ -211,8 +211,10 @@ impl Daemon {
     /// Why a file of seeds gives no address although it is not empty.
     async fn unreadable_seeds(&self) -> Option<String> {
         for seed in self.settings.join_remotes.iter().filter(|seed| seeds::file_of(seed).is_some()) {
-            let (found, failures) = seeds::look_up(std::slice::from_ref(seed), self.settings.remote_port()).await;
-            if let Some(failure) = failures.into_iter().find(|failure| found.is_empty() && failure.starts_with(seed)) {
+            let (hosts, failures) = seeds::hosts_of(std::slice::from_ref(seed)).await;
+            if let Some(failure) = failures.into_iter().next()
+                && seeds::resolve(&hosts, self.settings.remote_port()).await.0.is_empty()
+            {
                 return Some(failure);
             }
         }

@@ -92,8 +92,8 @@ fn read_file(path: &str) -> Result<(Vec<String>, Vec<String>), String> {
     Ok((used, faults))
 }
 
-/// As [`resolve`], and reads files of seeds first.
-pub(crate) async fn look_up(seeds: &[String], port: u16) -> (Vec<SocketAddr>, Vec<String>) {
+/// The hosts among the seeds and in their files, and what is wrong with those files.
+pub(crate) async fn hosts_of(seeds: &[String]) -> (Vec<String>, Vec<String>) {
     let (mut hosts, mut failures) = (Vec::new(), Vec::new());
     for seed in seeds {
         let Some(path) = file_of(seed).map(str::to_owned) else {
@@ -108,6 +108,12 @@ pub(crate) async fn look_up(seeds: &[String], port: u16) -> (Vec<SocketAddr>, Ve
             Err(error) => failures.push(format!("{seed} ({error})")),
         }
     }
+    (hosts, failures)
+}
+
+/// As [`resolve`], and reads files of seeds first.
+pub(crate) async fn look_up(seeds: &[String], port: u16) -> (Vec<SocketAddr>, Vec<String>) {
+    let (hosts, mut failures) = hosts_of(seeds).await;
     let (found, unresolved) = resolve(&hosts, port).await;
     if let Some(first) = found.get(SEEDS_MAX) {
         failures.push(format!("{first} and later seeds (only {SEEDS_MAX} seeds are asked: list the managers first)"));

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::tls::{ALPN_KEPT, WRONG_CA, is_standby, peer_of};
+use super::tls::{ALPN_KEPT, WrongCa, is_standby, peer_of};
 
 /// Time limit of the TCP handshake.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -175,6 +175,7 @@ impl StreamError {
         use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
         match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
             Some(Error::InvalidCertificate(Fault::UnknownIssuer)) => Self::UnknownCa,
+            Some(Error::Other(cause)) if cause.0.is::<WrongCa>() => Self::WrongCluster,
             // With TLS 1.3 a client learns only after the handshake that its certificate was refused.
             Some(
                 cause @ (Error::InvalidCertificate(
@@ -288,13 +289,10 @@ impl Connection {
         let local = tcp.local_addr().map_err(StreamError::Connect)?.ip();
         let name = ServerName::try_from(SERVER_NAME).map_err(|error| StreamError::Tls(io::Error::other(error)))?;
         let stream = within(at_most(HANDSHAKE_DEADLINE, ends), Stage::Handshake, async {
-            TlsConnector::from(config).connect(name, tcp).await.map_err(|error| {
-                if error.to_string().contains(WRONG_CA) {
-                    StreamError::WrongCluster
-                } else {
-                    StreamError::of_tls(error, StreamError::Tls)
-                }
-            })
+            TlsConnector::from(config)
+                .connect(name, tcp)
+                .await
+                .map_err(|error| StreamError::of_tls(error, StreamError::Tls))
         })
         .await?;
         let peer = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(peer_of);

@@ -31,7 +31,9 @@ const ALPN: &[u8] = b"gossipd/1";
 pub(super) const ALPN_KEPT: &[u8] = b"gossipd/1+kept";
 
 /// The server presented a CA other than the token's.
-pub(crate) const WRONG_CA: &str = "the CA's digest is not the token's";
+#[derive(Debug, thiserror::Error)]
+#[error("the CA's digest is not the token's")]
+pub(super) struct WrongCa;
 
 static ED25519: &[&dyn SignatureVerificationAlgorithm] = &[webpki::ring::ED25519];
 static SIGNATURES: WebPkiSupportedAlgorithms =
@@ -239,7 +241,7 @@ impl ServerCertVerifier for PinnedCa {
         let ca = intermediates
             .iter()
             .find(|certificate| self.ca_digest.is_none_or(|pinned| ca_digest(certificate) == pinned))
-            .ok_or_else(|| Error::General(WRONG_CA.to_owned()))?;
+            .ok_or_else(|| other(WrongCa))?;
         // All certificates are valid from the Unix epoch on.
         let now = if self.is_timeless { UnixTime::since_unix_epoch(Duration::ZERO) } else { now };
         WebPkiServerVerifier::builder_with_provider(roots([ca.as_ref()])?, provider())
