@@ -33,8 +33,8 @@ pub(crate) const STABLE_RUN_MS: u64 = 60_000;
 /// itself: restarts and updates depend on failures.
 const HISTORY_SLOTS: usize = 2;
 
-/// What the error of a task begins with whose program has ended with another code than 0. The code and `)` follow, and may be followed by advice.
-pub(crate) const EXIT_ERROR: &str = "task: non-zero exit (";
+/// In the stored records of gossipd 0.2.0, the exit code is only in the error: between this text and `)`.
+const STORED_EXIT_ERROR: &str = "task: non-zero exit (";
 
 /// What is read of a record that this version cannot read as a whole.
 const FIELDS: [&str; 13] = [
@@ -140,6 +140,9 @@ pub(crate) struct TaskRecord {
     /// That of its program, once it has ended. See [`TaskRecord::exit_code`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exit_code: Option<i64>,
+    /// Its exit code is why it has failed, and not a health check or an error of the engine. gossipd 0.10.0 does not write it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_crashed: bool,
     /// How long it had served when it ended by itself, in milliseconds. None: it is unknown, as in records of gossipd 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) served_ms: Option<u64>,
@@ -186,7 +189,7 @@ impl TaskRecord {
 
     /// The exit code of its program, 0 while it runs; none: it is unknown. gossipd 0.2.0 writes it into the error only.
     pub(crate) fn exit_code(&self) -> Option<i64> {
-        let of_error = || self.error.as_deref()?.strip_prefix(EXIT_ERROR)?.strip_suffix(')')?.parse().ok();
+        let of_error = || self.error.as_deref()?.strip_prefix(STORED_EXIT_ERROR)?.strip_suffix(')')?.parse().ok();
         match self.state {
             State::Claimed | State::Starting | State::Running | State::Complete => Some(0),
             State::Shutdown | State::Failed => self.exit_code.or_else(of_error),

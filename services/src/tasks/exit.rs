@@ -12,7 +12,7 @@ use crate::engine::containers::{Container, Health};
 use crate::host::clock::now_unix_ms;
 use crate::model::fields::COPY;
 use crate::model::mutants::Mutant;
-use crate::model::record::{EXIT_ERROR, TaskRecord};
+use crate::model::record::TaskRecord;
 use crate::model::task::State;
 
 /// How long the engine may take to say how a container has ended.
@@ -23,12 +23,24 @@ pub(super) const MOUNTED: &str = "mounted";
 /// Exit codes above this one tell of a signal.
 const OWN_CODE_MAX: i64 = 128;
 
+/// What the error of a task is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// Its program has exited with another code than 0.
+    Crashed,
+    /// Its health check has failed.
+    Unhealthy,
+    /// Anything else. The error may quote the engine.
+    Other,
+}
+
 /// How a task has ended.
 #[derive(Debug)]
 pub(crate) struct Exit {
     /// [`State::Running`]: it has not.
     pub(crate) state: State,
     pub(crate) error: Option<String>,
+    pub(crate) kind: ErrorKind,
     pub(crate) code: Option<i64>,
     /// When it has ended, in milliseconds since the Unix epoch. A busy or restarted agent learns of that much later. None: it is unknown.
     pub(crate) at_ms: Option<u64>,
@@ -37,24 +49,26 @@ pub(crate) struct Exit {
 impl Exit {
     /// An end of which the engine has told nothing.
     pub(crate) const fn untold(state: State, error: Option<String>) -> Self {
-        Self { state, error, code: None, at_ms: None }
+        Self { state, error, kind: ErrorKind::Other, code: None, at_ms: None }
     }
 }
 
 /// How a container has ended, as the engine describes it.
 pub(super) fn exit_of(container: &Container) -> Exit {
     let (code, error) = (container.state.exit_code, Some(&container.state.error).filter(|text| !text.is_empty()));
-    let (state, error) = match (code, error) {
-        (Some(0), None) => (State::Complete, None),
-        (_, Some(error)) => (State::Failed, Some(error.clone())),
+    let (state, error, kind) = match (code, error) {
+        (Some(0), None) => (State::Complete, None, ErrorKind::Other),
+        (_, Some(error)) => (State::Failed, Some(error.clone()), ErrorKind::Other),
         (code, None) => {
             let advice = advice(container).unwrap_or_default();
-            (State::Failed, Some(format!("{EXIT_ERROR}{}){advice}", code.unwrap_or(-1))))
+            // These are Docker's words.
+            let error = format!("task: non-zero exit ({}){advice}", code.unwrap_or(-1));
+            (State::Failed, Some(error), ErrorKind::Crashed)
         }
     };
     let ended = humantime::parse_rfc3339(&container.state.finished_at).ok();
     let at_ms = ended.and_then(|at| u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
-    Exit { state, error, code, at_ms }
+    Exit { state, error, kind, code, at_ms }
 }
 
 /// What follows the exit code of a program that may have tried to replace a mounted config, as `sed -i` does.
@@ -70,7 +84,8 @@ fn advice(container: &Container) -> Option<String> {
 }
 
 pub(super) fn unhealthy() -> Exit {
-    Exit { at_ms: Some(now_unix_ms()), ..Exit::untold(State::Failed, Some("task: unhealthy container".to_owned())) }
+    let error = Some("task: unhealthy container".to_owned());
+    Exit { kind: ErrorKind::Unhealthy, at_ms: Some(now_unix_ms()), ..Exit::untold(State::Failed, error) }
 }
 
 /// What tells how the container of a task has ended.

@@ -3,6 +3,8 @@
 //! A task that crashes after 15 s serves its slot for a moment, so its service is `short` and never `down`. Only failures that the judge
 //! has seen happen count: old records do not tell whether a task ran well in between.
 
+use super::facts::TaskError;
+
 /// How long a task has to be up until its service is stable.
 pub(super) const STABLE_MS: u64 = 60_000;
 /// So many early failures in a row are a loop.
@@ -14,19 +16,19 @@ pub(super) struct Streak {
     failures: u32,
     pub(super) first_ms: u64,
     pub(super) last_ms: u64,
-    pub(super) last_error: String,
+    pub(super) last_error: TaskError,
     /// One of these tasks ran for long enough to serve the slot.
     has_served: bool,
 }
 
 impl Streak {
-    pub(super) fn add(&mut self, now_ms: u64, error: &str, has_served: bool) {
+    pub(super) fn add(&mut self, now_ms: u64, error: &TaskError, has_served: bool) {
         if self.failures == 0 {
             self.first_ms = now_ms;
         }
         self.failures = self.failures.saturating_add(1);
         self.last_ms = now_ms;
-        error.clone_into(&mut self.last_error);
+        self.last_error.clone_from(error);
         self.has_served |= has_served;
     }
 

@@ -41,11 +41,24 @@ pub(super) enum Step {
     Rest,
 }
 
+/// Why a task has failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct TaskError {
+    pub(super) text: String,
+    /// The exit code of its program, if that is the cause.
+    pub(super) exit_code: Option<i64>,
+}
+
+impl TaskError {
+    fn of(task: &ListedTask) -> Self {
+        Self { text: error_of(task), exit_code: if task.record.has_crashed { task.record.exit_code } else { None } }
+    }
+}
+
 /// A task that has ended without being told to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum End {
-    /// With its error.
-    Failure(String),
+    Failure(TaskError),
     /// One round of a loop.
     Success,
     /// Its start was put off or interrupted.
@@ -126,7 +139,7 @@ fn end_of(spec: &ServiceSpec, task: &ListedTask) -> Option<End> {
         _ if task.record.is_move => None,
         State::Complete if is_loop(spec) => Some(End::Success),
         State::Complete if !spec.restart.after_success => None,
-        State::Complete | State::Failed => Some(End::Failure(error_of(task))),
+        State::Complete | State::Failed => Some(End::Failure(TaskError::of(task))),
         State::Shutdown if task.record.error.is_some() => Some(End::Unstarted),
         _ => None,
     }

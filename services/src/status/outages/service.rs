@@ -12,7 +12,6 @@ use super::slot::{GAP_MS, Slot};
 use crate::cluster::report::TEXT_CHARS_MAX;
 use crate::model::net::PublishedPort;
 use crate::model::problem::printable;
-use crate::model::record::EXIT_ERROR;
 
 /// Ports that one row names, at most.
 const PORTS_NAMED_MAX: usize = 3;
@@ -88,11 +87,6 @@ fn still_open(ports: &BTreeSet<PublishedPort>) -> String {
         2..=PORTS_NAMED_MAX => format!(", and the removed ports {named} are still open on its old tasks"),
         count => format!(", and {count} removed ports are still open on its old tasks ({named}, ...)"),
     }
-}
-
-/// The exit code in the error of a task.
-fn exit_code(error: &str) -> Option<&str> {
-    Some(error.strip_prefix(EXIT_ERROR)?.split_once(')')?.0)
 }
 
 /// The error of a template, `secret NAME: ...`, quotes the text of that secret, or a value that a config has read.
@@ -313,9 +307,9 @@ impl Watched {
             return None;
         }
         let Streak { first_ms, last_error, .. } = self.crash_loop.as_ref()?;
-        let (reason, remedy) = match exit_code(last_error) {
+        let (reason, remedy) = match last_error.exit_code {
             Some(code) => (format!("exit code {code}"), self.remedy_of_logs()),
-            None => (without_template(last_error), self.remedy_of_tasks()),
+            None => (without_template(&last_error.text), self.remedy_of_tasks()),
         };
         let for_ms = now_ms.saturating_sub(*first_ms);
         let what =
@@ -366,7 +360,7 @@ impl Watched {
             return (slot.reason.clone(), remedy, slot.cause.clone());
         }
         let tasks = self.remedy_of_tasks();
-        let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(error)) else {
+        let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(&error.text)) else {
             return (
                 if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(),
                 tasks,
@@ -377,9 +371,9 @@ impl Watched {
             self.slots.values().flat_map(|slot| slot.failures(now_ms)).filter(|(_, other)| *other == error).count();
         let failed = if count == 1 { "1 task has".to_owned() } else { format!("{count} tasks have") };
         let cause = Cause::new(ServiceCause::TaskFailed);
-        match exit_code(error) {
+        match error.exit_code {
             Some(code) => (format!("{failed} ended with exit code {code}"), self.remedy_of_logs(), cause),
-            None => (format!("{failed} failed: {error}"), tasks, cause),
+            None => (format!("{failed} failed: {}", error.text), tasks, cause),
         }
     }
 }

@@ -8,7 +8,7 @@ use gossipd::record::NodeId;
 use super::Moment;
 use super::cause::Cause;
 use super::crash_loop::{STABLE_MS, Streak};
-use super::facts::{End, SlotFacts, Step};
+use super::facts::{End, SlotFacts, Step, TaskError};
 use crate::cluster::ListedTask;
 
 /// How long a task has to run until it serves its slot.
@@ -72,7 +72,7 @@ struct Failure {
     /// When it no longer counts.
     until_ms: u64,
     version: u64,
-    error: String,
+    error: TaskError,
 }
 
 /// A task that can take traffic.
@@ -226,10 +226,10 @@ impl Slot {
     }
 
     /// The age and the error of each recent failure, the latest first.
-    pub(super) fn failures(&self, now_ms: u64) -> impl Iterator<Item = (u64, &str)> {
+    pub(super) fn failures(&self, now_ms: u64) -> impl Iterator<Item = (u64, &TaskError)> {
         let recent =
             self.failures.iter().filter(move |failure| failure.until_ms > now_ms && failure.version == self.version);
-        recent.map(move |failure| ((now_ms + FAILURES_MS).saturating_sub(failure.until_ms), failure.error.as_str()))
+        recent.map(move |failure| ((now_ms + FAILURES_MS).saturating_sub(failure.until_ms), &failure.error))
     }
 
     pub(super) fn keeps_failing(&self, now_ms: u64) -> bool {

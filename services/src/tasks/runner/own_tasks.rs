@@ -35,7 +35,7 @@ use crate::planner::plan::{Delay, History};
 use crate::planner::service::{Version, is_pinned, runs_once};
 use crate::tasks::access::Access;
 use crate::tasks::container::{Stopped, TaskContainer};
-use crate::tasks::exit::Exit;
+use crate::tasks::exit::{ErrorKind, Exit};
 use crate::tasks::fence::FENCED;
 use crate::tasks::listening;
 
@@ -471,7 +471,7 @@ impl OwnTasks {
         });
     }
 
-    pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, code, at_ms }: Exit) {
+    pub(super) fn set_ended(&mut self, id: &str, Exit { state, error, kind, code, at_ms }: Exit) {
         let (state, error) =
             if self.access.local.is_fenced(id) { (State::Shutdown, Some(FENCED.to_owned())) } else { (state, error) };
         // systemd may stop containers before their engine.
@@ -481,6 +481,7 @@ impl OwnTasks {
         self.set_state(id, state, error);
         self.change(id, |OwnTask { record, .. }| {
             record.exit_code = code;
+            record.has_crashed = state == State::Failed && kind == ErrorKind::Crashed;
             if let (Some(since_ms), Some(_)) = (serving, record.served_ms) {
                 record.served_ms = at_ms.map(|at_ms| at_ms.saturating_sub(since_ms));
             }

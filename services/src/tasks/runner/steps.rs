@@ -32,7 +32,7 @@ use crate::model::volumes::inventory::{Inventory, Known, Questions};
 use crate::model::volumes::root::Root;
 use crate::tasks::access::{Access, Deferred, Interrupted};
 use crate::tasks::container::{Outcome, Place, STOP_RETRY, Started, Stopped, TaskContainer};
-use crate::tasks::exit::Exit;
+use crate::tasks::exit::{ErrorKind, Exit};
 use crate::tasks::expected_folders::ExpectedFolders;
 use crate::tasks::expected_volumes::Expected;
 use crate::tasks::files::{ReadyFiles, TaskFiles};
@@ -73,7 +73,7 @@ impl TaskEvent {
     pub(super) fn error(&mut self) -> Option<&mut String> {
         match self {
             Self::Failed(exit) | Self::Ended(exit) | Self::Started(Started { now: Outcome::Ended(exit), .. }) => {
-                exit.error.as_mut().filter(|error| !error.starts_with("task: "))
+                if exit.kind == ErrorKind::Other { exit.error.as_mut() } else { None }
             }
             Self::Deferred(reason) => Some(reason),
             Self::Prepared | Self::Started(_) | Self::Stopped(_) | Self::Kept => None,
