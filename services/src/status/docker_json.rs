@@ -124,7 +124,7 @@ impl Shown {
     }
 
     pub(crate) fn task(&self, status: &TaskStatus<'_>, document: &Document) -> Value {
-        let TaskStatus { id, slot, node, state, desired, since, reason, task } = status;
+        let TaskStatus { id, slot, node, state, desired, since, reason, task, .. } = status;
         let mut template = field(&self.spec(&document.content), "TaskTemplate").clone();
         // In Docker, a task that is starting has a container.
         let is_preparing = *state == State::Starting.word() && task.is_some_and(|task| task.record.container.is_none());

@@ -64,6 +64,8 @@ pub(crate) struct TaskStatus<'a> {
     pub(crate) since: String,
     /// Why it waits or has ended.
     pub(crate) reason: String,
+    /// It only waits for the restart after a task that has ended in this state.
+    pub(crate) restarts_after: Option<State>,
     pub(crate) task: Option<&'a ListedTask>,
 }
 
@@ -290,6 +292,7 @@ impl Listing {
         let is_stopping = record.state == State::Running && task.addresses.is_empty();
         let is_done = document.spec.is_job() && record.state == State::Complete;
         TaskStatus {
+            restarts_after: None,
             id: TaskName::parse(&task.name).id.to_owned(),
             slot: record.slot,
             node: Some(task.node),

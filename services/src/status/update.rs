@@ -20,13 +20,19 @@ const START_MS: u64 = 600_000;
 #[derive(Debug)]
 pub(crate) struct UpdateStatus {
     pub(crate) state: String,
+    pub(crate) is_paused: bool,
     pub(crate) message: String,
     pub(crate) completed_ms: Option<u64>,
 }
 
 impl UpdateStatus {
     pub(super) fn in_progress() -> Self {
-        Self { state: "updating".to_owned(), message: "update in progress".to_owned(), completed_ms: None }
+        Self {
+            state: "updating".to_owned(),
+            is_paused: false,
+            message: "update in progress".to_owned(),
+            completed_ms: None,
+        }
     }
 }
 
@@ -139,21 +145,23 @@ impl<'a> Progress<'a> {
             is_under_way && !tolerates && self.now_ms.saturating_sub(task.record.at_ms) >= grace_ms
         };
         let failed = failed.into_iter().filter(stops).max_by_key(|task| task.record.at_ms);
+        let is_paused = completed.is_none() && failed.is_some();
+        let change = if document.is_rollback { "rollback" } else { "update" };
         let (state, message) = match failed {
-            _ if completed.is_some() => ("completed", "update completed".to_owned()),
+            _ if completed.is_some() => ("completed", format!("{change} completed")),
             Some(task) => {
                 let id = TaskName::parse(&task.name).id;
-                ("paused", format!("update paused due to failure or early termination of task {id}"))
+                ("paused", format!("{change} paused due to failure or early termination of task {id}"))
             }
-            None => ("updating", "update in progress".to_owned()),
+            None => ("updating", format!("{change} in progress")),
         };
-        let (state, message) = match (document.is_rollback, state) {
-            (false, _) => (state.to_owned(), message),
-            (true, "updating") => ("rollback_started".to_owned(), "rollback in progress".to_owned()),
-            (true, state) => (format!("rollback_{state}"), message.replace("update", "rollback")),
+        let state = match (document.is_rollback, state) {
+            (false, _) => state.to_owned(),
+            (true, "updating") => "rollback_started".to_owned(),
+            (true, state) => format!("rollback_{state}"),
         };
         // A task that already ran this has begun earlier.
-        Some(UpdateStatus { state, message, completed_ms: completed.map(|last| last.max(document.version)) })
+        Some(UpdateStatus { state, is_paused, message, completed_ms: completed.map(|last| last.max(document.version)) })
     }
 }
 

@@ -42,7 +42,17 @@ impl Listing {
         reason: String,
     ) -> TaskStatus<'static> {
         let (id, since) = (self.pending_id(document, (slot, node)), document.updated_at.clone());
-        TaskStatus { id, slot, node, state, desired: desired(document, true), since, reason, task: None }
+        TaskStatus {
+            id,
+            slot,
+            node,
+            state,
+            desired: desired(document, true),
+            since,
+            reason,
+            restarts_after: None,
+            task: None,
+        }
     }
 
     /// The host name of the other node, if this node is the survivor of two.
@@ -135,13 +145,19 @@ impl Listing {
         blocked
     }
 
-    /// Why a slot has no task. `unplaced`: see [`Listing::why_unplaced`].
-    fn why_empty(&self, document: &Document, service: &Service, slot: u32, unplaced: Option<&String>) -> String {
+    /// What keeps a slot from getting a task, apart from the delay of a restart. `unplaced`: see [`Listing::why_unplaced`].
+    fn why_held_up(
+        &self,
+        document: &Document,
+        service: &Service,
+        slot: u32,
+        unplaced: Option<&String>,
+    ) -> Option<String> {
         if let Some(other) = self.unheard_node() {
-            return format!("waits for {other}, which has not answered since this node started");
+            return Some(format!("waits for {other}, which has not answered since this node started"));
         }
         if let Some(reason) = self.obstacle(document, slot).or_else(|| unplaced.cloned()) {
-            return reason;
+            return Some(reason);
         }
         let own = || self.recorded(document).filter(|task| task.record.slot == slot);
         let view = self.planner.view();
@@ -150,30 +166,39 @@ impl Listing {
             && let Some(home) = homes(view, service, &[slot]).get(&slot).and_then(|home| home.node())
             && let Some(reason) = self.wait_for_port(service, home)
         {
-            return reason;
+            return Some(reason);
         }
         if let Some(task) = own().find(|task| task.record.state.is_live()).filter(|_| !service.has_homes()) {
             if service.has_one_task_per_slot() {
                 let what =
                     if service.shares_data && service.job.is_none() { "write to the same folder" } else { "run" };
-                return format!(
+                return Some(format!(
                     "waits {} s for its node, which may still {what}",
                     view.hold_ms(task.node, &task.record.data) / 1_000
-                );
+                ));
             }
             if let Some(silence_ms) = view.silence_ms {
-                return format!("waits {} s for its node: three times --dispatcher-heartbeat", silence_ms / 1_000);
+                return Some(format!(
+                    "waits {} s for its node: three times --dispatcher-heartbeat",
+                    silence_ms / 1_000
+                ));
             }
         }
-        let last = own().filter(|task| !task.record.is_move).max_by_key(|task| task.record.at_ms);
-        if let Some(reason) = last.filter(|task| task.record.is_deferred).and_then(|task| task.record.error.clone()) {
-            return reason;
-        }
+        None
+    }
+
+    /// Why a slot that is not held up has no task, and its [`TaskStatus::restarts_after`].
+    fn why_ended(&self, document: &Document, service: &Service, slot: u32) -> (String, Option<State>) {
+        let own = self.recorded(document).map(|task| &task.record).filter(|record| record.slot == slot);
+        let Some(last) = own.filter(|record| !record.is_move).max_by_key(|record| record.at_ms) else {
+            return (String::new(), None);
+        };
         // Clients show the first 75 characters.
-        match last.map(|task| (task.record.state, &task.record.error)) {
-            Some((State::Failed, Some(error))) => format!("{error}; waits for its restart"),
-            Some((State::Complete, _)) if service.job.is_none() => RESTS.to_owned(),
-            _ => String::new(),
+        match (last.state, &last.error) {
+            (_, Some(reason)) if last.is_deferred => (reason.clone(), None),
+            (State::Failed, Some(error)) => (format!("{error}; waits for its restart"), Some(State::Failed)),
+            (State::Complete, _) if service.job.is_none() => (RESTS.to_owned(), Some(State::Complete)),
+            _ => (String::new(), None),
         }
     }
 
@@ -218,8 +243,12 @@ impl Listing {
         let empty = open_slots(&service, replicas, &closed.chain(finished.iter().copied()).collect()).into_iter();
         let waiting = empty.filter(|slot| !is_live(*slot)).map(|slot| {
             let reason = blocked.get(&(slot, None)).cloned();
-            let reason = reason.unwrap_or_else(|| self.why_empty(document, &service, slot, unplaced.as_ref()));
-            self.without_record(document, (slot, None), "pending", reason)
+            let (reason, restarts_after) =
+                match reason.or_else(|| self.why_held_up(document, &service, slot, unplaced.as_ref())) {
+                    Some(reason) => (reason, None),
+                    None => self.why_ended(document, &service, slot),
+                };
+            TaskStatus { restarts_after, ..self.without_record(document, (slot, None), "pending", reason) }
         });
         let is_run = |task: &&ListedTask| {
             task.record.version == document.version && document.cuts.spare(task.record.slot, task.record.cut)

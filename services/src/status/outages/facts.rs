@@ -14,9 +14,9 @@ use crate::model::net::PublishedPort;
 use crate::model::past::Run;
 use crate::model::service::{Mode, OnFailure, ServiceSpec};
 use crate::model::task::State;
-use crate::status::Listing;
 use crate::status::update::fails_attempt;
 use crate::status::waiting::RESTS;
+use crate::status::{Listing, TaskStatus};
 
 /// How long a pull, a start period or an update may show no progress, beyond the times in the spec.
 const PROGRESS_MS: u64 = 600_000;
@@ -78,6 +78,8 @@ pub(super) struct SlotFacts<'a> {
     /// Why no task serves, in the words of `service ps`, and the finding that would say more.
     pub(super) reason: String,
     pub(super) finding: Option<FindingCode>,
+    /// The reason is only that its last task has ended, in this state.
+    pub(super) restarts_after: Option<State>,
     pub(super) cause: Cause,
     /// See [`Listing::awaited_nodes`]. With their host names.
     pub(super) awaited: BTreeMap<NodeId, String>,
@@ -162,7 +164,7 @@ impl Listing {
         }
         // The planner is asked for its reasons only if a slot needs a reason.
         let pending = LazyCell::new(|| {
-            BTreeMap::from_iter(self.unrecorded(document).into_iter().map(|row| ((row.slot, row.node), row.reason)))
+            BTreeMap::from_iter(self.unrecorded(document).into_iter().map(|row| ((row.slot, row.node), row)))
         });
         let placement = LazyCell::new(|| self.placement_cause(document));
         if Mutant::HidesUnplacedSlots.is_active() && *placement == Some(ServiceCause::NoSuitableNode) {
@@ -172,10 +174,11 @@ impl Listing {
             let tasks = tasks.remove(&place).unwrap_or_default();
             let mut slot = self.slot(spec, &tasks);
             if slot.serving.is_empty() {
-                (slot.reason, slot.finding) = self.reason(document, place, &tasks, pending.get(&place));
+                (slot.reason, slot.finding, slot.restarts_after) =
+                    self.reason(document, place, &tasks, pending.get(&place));
                 let (live, last) = (latest(slot.live.iter().copied()), latest(tasks.iter().copied()));
                 slot.cause = self.slot_cause(document, place, live, last, || *placement);
-                slot.step = self.step(document, &tasks, &slot.reason);
+                slot.step = self.step(document, &tasks, slot.restarts_after);
                 let awaited = self.awaited_nodes(document, place, &slot.live).into_iter();
                 slot.awaited = awaited.map(|node| (node, self.tables.host_name(node))).collect();
             }
@@ -279,14 +282,15 @@ impl Listing {
         machines.get(node).is_some_and(|machine| machine.volumes.keys().any(|name| machines.seal(node, name).is_some()))
     }
 
-    /// `pending`: what `service ps` says of the slot, if it has no task.
+    /// `pending`: what `service ps` says of the slot, if it has no task. Returns these three fields of [`SlotFacts`]: `reason`, `finding` and
+    /// `restarts_after`.
     fn reason(
         &self,
         document: &Document,
         (slot, node): Place,
         tasks: &[&ListedTask],
-        pending: Option<&String>,
-    ) -> (String, Option<FindingCode>) {
+        pending: Option<&TaskStatus<'_>>,
+    ) -> (String, Option<FindingCode>, Option<State>) {
         let live = latest(tasks.iter().copied().filter(|task| task.record.state.is_live()));
         let last = latest(tasks.iter().copied());
         let node = live.map(|task| task.node).or(node);
@@ -307,11 +311,17 @@ impl Listing {
                 live.map(of_task).or(of_node(node).map(str::to_owned))?
             ))
         };
-        let of_end = |task: &ListedTask| {
-            if end_of(&document.spec, task) == Some(End::Success) { RESTS.to_owned() } else { error_of(task) }
+        let of_end = |task: &ListedTask| match end_of(&document.spec, task) {
+            Some(End::Success) => (RESTS.to_owned(), Some(task.record.state)),
+            Some(End::Failure(error)) => (error.text, Some(task.record.state)),
+            Some(End::Unstarted) | None => (error_of(task), None),
         };
-        let reasons = [pending.cloned(), node.and_then(on_node), last.map(of_end)];
-        let reason = reasons.into_iter().flatten().find(|reason| !reason.is_empty());
+        let reasons = [
+            pending.map(|row| (row.reason.clone(), row.restarts_after)),
+            node.and_then(on_node).map(|reason| (reason, None)),
+            last.map(of_end),
+        ];
+        let (reason, restarts_after) = reasons.into_iter().flatten().find(|(reason, _)| !reason.is_empty()).unzip();
         let is_unstarted_here = |task: &ListedTask| {
             task.node == self.planner.view().me && task.record.error.is_some() && task.record.container.is_none()
         };
@@ -323,12 +333,12 @@ impl Listing {
             Some(node) if self.awaits_decision(node) => Some(FindingCode::VolumeTrouble),
             _ => last.is_some_and(is_unstarted_here).then_some(FindingCode::TasksFailing),
         };
-        (reason.unwrap_or_else(|| "no node starts a task".to_owned()), finding)
+        (reason.unwrap_or_else(|| "no node starts a task".to_owned()), finding, restarts_after.flatten())
     }
 
-    fn step(&self, document: &Document, tasks: &[&ListedTask], reason: &str) -> Option<(Step, u64)> {
+    fn step(&self, document: &Document, tasks: &[&ListedTask], restarts_after: Option<State>) -> Option<(Step, u64)> {
         let spec = &document.spec;
-        if reason == RESTS && is_loop(spec) {
+        if restarts_after == Some(State::Complete) && is_loop(spec) {
             // The delay begins again for the agent of another node that restarts.
             return Some((Step::Rest, spec.restart.delay_ms.saturating_mul(2)));
         }
@@ -379,7 +389,7 @@ impl Listing {
         if is_loop(spec) && failed.is_none() && live().all(|task| is_new(&task)) {
             return UpdateFacts::None;
         }
-        if status.state.ends_with("paused") {
+        if status.is_paused {
             let service = self.planned(document);
             let cause = latest(new().filter(|task| fails_attempt(&service, task)));
             return UpdateFacts::Paused(cause.map_or(status.message, error_of));

@@ -360,7 +360,7 @@ impl Watched {
             return (slot.reason.clone(), remedy, slot.cause.clone());
         }
         let tasks = self.remedy_of_tasks();
-        let Some((_, error)) = slot.failures(now_ms).next().filter(|(_, error)| slot.is_retried(&error.text)) else {
+        let Some((_, error)) = slot.failures(now_ms).next().filter(|_| slot.is_retried()) else {
             return (
                 if slot.reason.is_empty() { "a task has just started" } else { &slot.reason }.to_owned(),
                 tasks,

@@ -98,6 +98,8 @@ pub(super) struct Slot {
     version: u64,
     pub(super) may_serve: bool,
     pub(super) reason: String,
+    /// See [`SlotFacts::restarts_after`].
+    awaits_restart: bool,
     pub(super) finding: Option<FindingCode>,
     pub(super) cause: Cause,
     /// See [`SlotFacts::awaited`].
@@ -167,6 +169,7 @@ impl Slot {
         self.tasks.extend(facts.ends.iter().map(|(task, _)| (task.name.clone(), true)));
         (self.gap, self.version, self.may_serve) = (Some(gap), version, facts.may_serve);
         (self.reason, self.finding) = (facts.reason, facts.finding);
+        self.awaits_restart = facts.restarts_after.is_some();
         self.cause = facts.cause;
         self.awaited = facts.awaited;
         failed
@@ -237,9 +240,9 @@ impl Slot {
     }
 
     /// Whether the slot is between two attempts, or in a further attempt.
-    pub(super) fn is_retried(&self, error: &str) -> bool {
+    pub(super) fn is_retried(&self) -> bool {
         self.reason.is_empty()
-            || self.reason.starts_with(error)
+            || self.awaits_restart
             || self.finding.is_none() && self.tasks.values().any(|has_ended| !has_ended)
     }
 }
