@@ -115,6 +115,22 @@ fn is_used(spec: &Value) -> bool {
     PARTS.iter().any(|name| field(container, name).to_string().contains("{{"))
 }
 
+/// A text without the error of [`Names::expand_files`], `secret NAME: ...`, which quotes that secret, or a value that a config has read.
+///
+/// The form of that error must stay: in the record of a task of gossipd 0.10.0, nothing else tells that it has to be hidden.
+pub(crate) fn without_template(what: &str) -> String {
+    let mut kept = Vec::new();
+    for part in what.split(": ") {
+        let names_file =
+            |last: &&str| matches!(last.split_once(' '), Some(("secret" | "config", name)) if !name.contains(' '));
+        if kept.last().is_some_and(names_file) {
+            return format!("{} cannot be prepared", kept.join(": "));
+        }
+        kept.push(part);
+    }
+    what.to_owned()
+}
+
 /// Checks the templates of a spec.
 ///
 /// # Errors

@@ -12,6 +12,7 @@ use super::slot::{GAP_MS, Slot};
 use crate::cluster::report::TEXT_CHARS_MAX;
 use crate::model::net::PublishedPort;
 use crate::model::problem::printable;
+use crate::model::template::without_template;
 
 /// Ports that one row names, at most.
 const PORTS_NAMED_MAX: usize = 3;
@@ -87,20 +88,6 @@ fn still_open(ports: &BTreeSet<PublishedPort>) -> String {
         2..=PORTS_NAMED_MAX => format!(", and the removed ports {named} are still open on its old tasks"),
         count => format!(", and {count} removed ports are still open on its old tasks ({named}, ...)"),
     }
-}
-
-/// The error of a template, `secret NAME: ...`, quotes the text of that secret, or a value that a config has read.
-fn without_template(what: &str) -> String {
-    let mut kept = Vec::new();
-    for part in what.split(": ") {
-        let names_file =
-            |last: &&str| matches!(last.split_once(' '), Some(("secret" | "config", name)) if !name.contains(' '));
-        if kept.last().is_some_and(names_file) {
-            return format!("{} cannot be prepared", kept.join(": "));
-        }
-        kept.push(part);
-    }
-    what.to_owned()
 }
 
 impl Watched {
