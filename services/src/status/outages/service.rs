@@ -368,6 +368,10 @@ impl Watched {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::document::Spec as _;
+    use crate::model::service::ServiceSpec;
+    use crate::model::template::Names;
+    use crate::status::outages::facts::TaskError;
 
     fn rolled_back(reason: &str) -> Watched {
         Watched { version: 1_000, rollback: Some(reason.to_owned()), ..Watched::default() }
@@ -382,8 +386,24 @@ mod tests {
     }
 
     #[test]
+    fn exit_code_of_a_crash_loop_does_not_depend_on_the_text_of_the_error() {
+        let of_0_10 = "task: non-zero exit (3)";
+        for (text, exit_code, end) in [("any words", Some(3), "exit code 3"), (of_0_10, None, of_0_10)] {
+            let mut streak = Streak::default();
+            streak.add(0, &TaskError { text: text.to_owned(), exit_code }, true);
+            let slots = [((1, None), Slot::default())].into();
+            let watched = Watched { slots, crash_loop: Some(streak), ..Watched::default() };
+            let what = watched.describe_crash_loop(0).unwrap().what;
+            assert!(what.ends_with(end), "{what}");
+        }
+    }
+
+    #[test]
     fn row_quotes_no_template_of_a_secret() {
+        let (spec, texts) = (ServiceSpec::parse(&serde_json::json!({})), [("secret db", &b"{{hunter2"[..])]);
+        let written = Names::samples(&BTreeMap::new()).expand_files(&spec, &Default::default(), texts.into_iter());
         for (error, shown) in [
+            (written.unwrap_err().as_str(), "secret db cannot be prepared"),
             ("secret db: template {{hunter2: not closed", "secret db cannot be prepared"),
             ("secret db has not arrived: no manager", "secret db has not arrived: no manager"),
         ] {
