@@ -51,13 +51,14 @@ impl Tables {
         Some(if reserved_prefix(register).is_some() { Concerned::All } else { Concerned::Only(Vec::new()) })
     }
 
-    /// The plans of other services read the mounts and the host ports of a spec, and whether a spec cannot be read.
+    /// The plans of other services read the mounts and the host ports of a spec. A spec without its text, as when the head of a new
+    /// service arrives first, only tells them that its tasks with data are no orphans.
     fn concerned_by_spec(&self, name: &str) -> Concerned {
         match self.services.named(name) {
             Some(service) if service.spec.mounts.is_empty() && !service.spec.has_host_port() => {
                 Concerned::Only(vec![service.id.clone()])
             }
-            None if !self.services.has_name(name) => Concerned::Only(Vec::new()),
+            None if !self.tasks.writers().any(|task| task.service_name == name) => Concerned::Only(Vec::new()),
             Some(_) | None => Concerned::All,
         }
     }

@@ -53,12 +53,11 @@ fn audit_finds_a_missed_deadline_and_a_missed_change() {
 }
 
 #[test]
-#[ignore = "long"]
 fn write_of_a_service_without_data_plans_no_other_service() {
     tell([3, 1], async |world, first| {
         world.rest_with_services().await;
-        first.deploy(&spec("canary3", 1, 0)).await.unwrap();
-        first.deploy(&spec("canary3", 2, 0)).await.unwrap();
+        first.deploy(&spec("canary3", 1, 1)).await.unwrap();
+        first.deploy(&spec("canary3", 2, 1)).await.unwrap();
         let written = first.inspect("canary3").await;
         wait(2).await;
         first.api.writes.remove("canary3").await.unwrap();
