@@ -1,5 +1,6 @@
 //! The same requests to a Docker Swarm of one node and to three nodes of gossipd, in alternating rounds. All tasks run on one engine on
-//! each side, and the times are read from that engine. Then: what a request and an idle agent cost with many services.
+//! each side, and the times are read from that engine. Then: what a request and an idle agent cost with many services. Last, one node of
+//! gossipd gets the requests without tasks.
 //!
 //! ```console
 //! # cargo build --release --bins && cargo bench -p gossipd-services --bench swarm [-- times | requests | costs]
@@ -26,6 +27,8 @@ const ROUNDS: usize = 3;
 const FIRST_TASK_ROUNDS: usize = 15;
 /// Services that are created for one figure.
 const BATCH: usize = 100;
+/// Clients that send their requests at the same time.
+const CLIENTS: usize = 8;
 const POLL: Duration = Duration::from_millis(20);
 /// Time over which the CPU time of an idle agent is measured.
 const IDLE: Duration = Duration::from_secs(30);
@@ -141,10 +144,18 @@ impl Side {
     }
 
     fn requests(&self, round: usize) -> Vec<(&'static str, f64)> {
-        let names = || (0..BATCH).map(|n| format!("empty{round}-{n}"));
+        let time = |clients: usize, request: &(dyn Fn(&str) + Sync)| {
+            let send = |first| (first..BATCH).step_by(clients).for_each(|n| request(&format!("empty{round}-{n}")));
+            self.measure(0, |_| {
+                thread::scope(|scope| (0..clients).for_each(|first| drop(scope.spawn(move || send(first)))));
+            })
+        };
+        let (create, remove) = (|name: &str| self.create(name, 0), |name: &str| self.remove(name));
         vec![
-            ("create 100 services without tasks", self.measure(0, |_| names().for_each(|name| self.create(&name, 0)))),
-            ("remove them", self.measure(0, |_| names().for_each(|name| self.remove(&name)))),
+            ("create 100 services without tasks", time(1, &create)),
+            ("remove them", time(1, &remove)),
+            ("create them with eight clients", time(CLIENTS, &create)),
+            ("remove them with eight clients", time(CLIENTS, &remove)),
         ]
     }
 }
@@ -158,7 +169,7 @@ fn compare(title: &str, sides: [&Side; 2], count: usize, measure: fn(&Side, usiz
             times.sort_by(f64::total_cmp);
             times[count / 2]
         });
-        println!("| {name} | {swarm:.2} | {ours:.2} | {:.2} |", ours / swarm);
+        println!("| {name} | {swarm:.3} | {ours:.3} | {:.2} |", ours / swarm);
     }
 }
 
@@ -187,36 +198,46 @@ fn main() {
     if let Some(reason) = unmet_requirement(present_programs(), &["dockerd --version", "busybox true"]) {
         return println!("skipped: {reason}");
     }
+    let is_asked = |name: &str| std::env::args().any(|argument| argument == name);
+    let is_part = |name| is_asked(name) || !["times", "requests", "costs"].into_iter().any(is_asked);
+    beside_swarm(3, |sides, agent| {
+        if is_part("times") {
+            compare("a new service", sides, FIRST_TASK_ROUNDS, Side::first_tasks);
+            compare("in an overlay network", sides, ROUNDS, Side::round_in_overlay);
+            compare("without a network", sides, ROUNDS, |side, round| side.changes(None, &format!("web{round}")));
+        }
+        if is_part("requests") {
+            compare("three nodes", sides, 3 * ROUNDS, Side::requests);
+        }
+        if is_part("costs") {
+            print_costs(sides[1], agent);
+        }
+    });
+    if is_part("requests") {
+        beside_swarm(1, |sides, _| compare("one node", sides, 3 * ROUNDS, Side::requests));
+    }
+}
+
+/// Starts a Swarm of one node, and so many nodes of gossipd. `measure` gets both, and the pid of the manager's agent.
+fn beside_swarm(nodes: usize, measure: impl FnOnce([&Side; 2], u32)) {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::new(dir.path(), present_programs());
+    let cluster = Cluster::of(dir.path(), present_programs(), nodes);
     let of_swarm = cluster.add_bare_host(dir.path(), 4);
     let engines: Vec<_> = cluster.hosts.iter().chain([&of_swarm]).map(Engine::start).collect();
     let archive = pack("/bin/busybox".as_ref(), &dir.path().join("image"));
     engines.iter().for_each(|engine| drop(engine.run(&format!("import {archive} small"))));
-    let agents: Vec<_> = engines[..3].iter().map(Swarm::start).collect();
+    let agents: Vec<_> = engines[..nodes].iter().map(Swarm::start).collect();
     // The engines have their data in memory. The Swarm's state belongs on the disk, where gossipd has its state.
     let to_disk = "mkdir -p raft docker/root/swarm && mount --bind raft docker/root/swarm";
     of_swarm.namespace.sh(&format!("cd {} && {to_disk}", of_swarm.dir.display())).unwrap();
-    engines[3].run(&format!("swarm init --advertise-addr {0} --listen-addr {0}", hosts::v4(4)));
-    wait_for("three nodes with engines", || {
+    engines[nodes].run(&format!("swarm init --advertise-addr {0} --listen-addr {0}", hosts::v4(4)));
+    wait_for("the nodes with their engines", || {
         let engines = agents[0].docker("node ls --format {{.EngineVersion}}");
-        if engines.split_whitespace().count() == 3 { Ok(()) } else { Err(engines) }
+        if engines.split_whitespace().count() == nodes { Ok(()) } else { Err(engines) }
     });
     thread::sleep(Duration::from_secs(3));
     let (first, engine) = (&cluster.hosts[0].dir, of_swarm.dir.join("docker/sock"));
     let swarm = Side { api: engine.clone(), engine, node: "swarm4" };
     let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1" };
-    let is_asked = |name: &str| std::env::args().any(|argument| argument == name);
-    if is_asked("requests") {
-        return compare("requests", [&swarm, &ours], 3 * ROUNDS, Side::requests);
-    }
-    if !is_asked("costs") {
-        compare("a new service", [&swarm, &ours], FIRST_TASK_ROUNDS, Side::first_tasks);
-        compare("in an overlay network", [&swarm, &ours], ROUNDS, Side::round_in_overlay);
-        compare("without a network", [&swarm, &ours], ROUNDS, |side, round| side.changes(None, &format!("web{round}")));
-        compare("requests", [&swarm, &ours], ROUNDS, Side::requests);
-    }
-    if !is_asked("times") {
-        print_costs(&ours, agents[0].agent.as_ref().unwrap().0.id());
-    }
+    measure([&swarm, &ours], agents[0].agent.as_ref().unwrap().0.id());
 }
