@@ -125,7 +125,8 @@ impl Tasks<'_> {
             let pinned = names(left.iter().filter(|endpoint| endpoint.labels.contains_key(STAYS_LABEL)));
             if !pinned.is_empty() {
                 outcome.warnings.push(format!(
-                    "these tasks stay with their data: {pinned}; 'gossipctl service volume move' takes it to another node"
+                    "these tasks stay with their data: {pinned}; 'gossipctl service volume move' takes a named volume to another node; \
+                     for a folder, scale to 0, copy it, and name the new node in a constraint"
                 ));
             }
             if unpinned.clone().next().is_some() {
