@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -91,7 +92,10 @@ fn failure(ended: io::Result<Option<ExitStatus>>) -> Result<(), String> {
 pub(super) fn obstacle(command: &[OsString]) -> Option<String> {
     let reason = match locate(command.first()?) {
         None => "its file does not exist",
-        Some(file) if !is_executable(&file) => "its file is not executable, which 'chmod 700 FILE' corrects",
+        Some(file) if file.metadata().is_ok_and(|file| file.mode() & 0o111 == 0) => {
+            "its file is not executable, which 'chmod 700 FILE' corrects"
+        }
+        Some(file) if !is_executable(&file) => "the notifier's user may not execute its file",
         Some(file) => mistake_in_script(&file)?,
     };
     Some(format!("it cannot be started: {reason}"))
@@ -128,4 +132,16 @@ fn mistake_in_script(file: &Path) -> Option<&'static str> {
     let interpreter = line.split(u8::is_ascii_whitespace).find(|word| !word.is_empty()).unwrap_or_default();
     (!is_executable(Path::new(OsStr::from_bytes(interpreter))))
         .then_some("the interpreter in its first line does not exist")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A folder stands for the script of another user, as root may execute every script.
+    #[test]
+    fn file_with_the_mode_of_a_program_gets_no_advice_to_change_its_mode() {
+        let reason = obstacle(&["/".into()]);
+        assert_eq!(reason.as_deref(), Some("it cannot be started: the notifier's user may not execute its file"));
+    }
 }
