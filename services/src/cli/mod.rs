@@ -5,6 +5,8 @@ pub(crate) mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -41,28 +43,28 @@ pub async fn run() -> ExitCode {
     let connect = || connect(&socket);
     let done = async {
         match command {
-            Command::Agent(args) if args.cleanup => cleanup(&socket).await,
+            Command::Agent(args) if args.cleanup => cleanup(&socket).await?,
             Command::Agent(args) => Box::pin(agent::run(&socket, args)).await?,
-            Command::Ls => list(&listing(&connect().await?).await?),
+            Command::Ls => list(&listing(&connect().await?).await?)?,
             Command::Ps { service } => tasks(&listing(&connect().await?).await?, &service)?,
             Command::Inspect { pretty: true, service } => describe(&listing(&connect().await?).await?, &service)?,
             Command::Inspect { pretty: false, service } => inspect(&connect().await?, &service).await?,
             Command::Scale { services } => scale(&connect_to_write(&socket).await?, &services).await?,
             Command::Rm { services } => remove(&connect_to_write(&socket).await?, &services).await?,
             Command::Logs { arguments } => anyhow::bail!(crate::args::logs_advice(&arguments)),
-            Command::Volume(VolumeCommand::Ls) => print_table(&volumes::table(&connect().await?.tables.snapshot())),
+            Command::Volume(VolumeCommand::Ls) => print_table(&volumes::table(&connect().await?.tables.snapshot()))?,
             Command::Volume(VolumeCommand::Forget { node, volumes }) => {
                 let writes = connect().await?;
-                print_lines(&volumes::forget::run(&*writes.daemon, &writes.tables.snapshot(), &node, &volumes).await?);
+                print_lines(&volumes::forget::run(&*writes.daemon, &writes.tables.snapshot(), &node, &volumes).await?)?;
             }
             Command::Volume(VolumeCommand::Move(args)) => {
                 let (writes, mut links) = (connect().await?, Links::new(Client::connect(&socket).await?));
                 writes.manager().await?;
-                print_lines(&volumes::moving::run((&*writes.daemon, &writes.tables), &mut links, &args).await?);
+                print_lines(&volumes::moving::run((&*writes.daemon, &writes.tables), &mut links, &args).await?)?;
             }
             Command::Volume(VolumeCommand::Use(args)) => {
                 let writes = connect().await?;
-                print_lines(&volumes::choose::run(&*writes.daemon, &writes.tables, &args).await?);
+                print_lines(&volumes::choose::run(&*writes.daemon, &writes.tables, &args).await?)?;
             }
         }
         anyhow::Ok(())
@@ -76,12 +78,13 @@ pub async fn run() -> ExitCode {
     }
 }
 
-async fn cleanup(socket: &Path) {
-    mesh::cleanup().iter().for_each(|what| println!("removed: {what}"));
+async fn cleanup(socket: &Path) -> Result<()> {
+    let removed: Vec<_> = mesh::cleanup().iter().map(|what| format!("removed: {what}")).collect();
     match Client::connect(socket).await {
         Ok(client) => drop(client.detach(NETWORK, None).await),
         Err(error) => eprintln!("the subnet stays claimed, because gossipd does not answer: {error}"),
     }
+    print_lines(&removed)
 }
 
 /// The way to gossipd, with the present state.
@@ -125,18 +128,27 @@ async fn listing(writes: &Writes) -> Result<Listing> {
 }
 
 /// Prints a table with columns of equal width.
-fn print_table(table: &[Vec<String>]) {
+fn print_table(table: &[Vec<String>]) -> Result<()> {
     let columns = table.first().map_or(0, Vec::len);
     let width = |column: usize| table.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
     let widths: Vec<_> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
     for row in table {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}   "));
-        println!("{}", cells.collect::<String>().trim_end());
+        print_line(cells.collect::<String>().trim_end())?;
     }
+    Ok(())
 }
 
-fn print_lines(lines: &[String]) {
-    lines.iter().for_each(|line| println!("{line}"));
+fn print_lines(lines: &[String]) -> Result<()> {
+    lines.iter().try_for_each(print_line)
+}
+
+/// A closed pipe, as with `| head`, is not an error.
+fn print_line(line: impl Display) -> Result<()> {
+    match writeln!(io::stdout(), "{line}") {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("cannot write to stdout"),
+    }
 }
 
 fn cells<const N: usize>(cells: [&str; N]) -> Vec<String> {
@@ -191,7 +203,7 @@ fn warn_of_failed_starts(listing: &Listing, service: &Document) {
     }
 }
 
-fn list(listing: &Listing) {
+fn list(listing: &Listing) -> Result<()> {
     let services = &listing.tables.services;
     let mut table = vec![cells(["ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS"])];
     for service in services.all() {
@@ -199,9 +211,10 @@ fn list(listing: &Listing) {
         let (replicas, image) = (replicas(service, &listing.service(service)), without_digest(&service.spec.image));
         table.push(cells([&id, &service.name, &mode, &replicas, image, &ports(service)]));
     }
-    print_table(&table);
+    print_table(&table)?;
     services.all().for_each(|service| warn_of_failed_starts(listing, service));
     services.unreadable().for_each(|name| eprintln!("warning: {}", unreadable("service", name)));
+    Ok(())
 }
 
 /// Lists the tasks of a service, and why they wait or have ended.
@@ -223,7 +236,7 @@ fn tasks(listing: &Listing, reference: &str) -> Result<()> {
             &reason,
         ]));
     }
-    print_table(&table);
+    print_table(&table)?;
     warn_of_failed_starts(listing, &service);
     Ok(())
 }
@@ -231,23 +244,23 @@ fn tasks(listing: &Listing, reference: &str) -> Result<()> {
 /// Prints a service as `docker service inspect` does.
 async fn inspect(writes: &Writes, reference: &str) -> Result<()> {
     writes.manager().await?;
-    println!("{:#}", Shown::new(writes.tables.snapshot(), None).service_with_defaults(&*writes.service(reference)?));
-    Ok(())
+    let service = Shown::new(writes.tables.snapshot(), None).service_with_defaults(&*writes.service(reference)?);
+    print_line(format!("{service:#}"))
 }
 
 /// Shows a service, and what happens next.
 fn describe(listing: &Listing, reference: &str) -> Result<()> {
     let service = find(&listing.tables.services, "service", reference)?;
     let status = listing.service(&service);
-    println!("ID:        {}\nName:      {}", service.id, service.name);
-    println!("Replicas:  {}\nImage:     {}", replicas(&service, &status), service.spec.image);
-    println!("Ports:     {}\nUpdated:   {}", ports(&service), service.updated_at);
+    print_line(format!("ID:        {}\nName:      {}", service.id, service.name))?;
+    print_line(format!("Replicas:  {}\nImage:     {}", replicas(&service, &status), service.spec.image))?;
+    print_line(format!("Ports:     {}\nUpdated:   {}", ports(&service), service.updated_at))?;
     if let Some(update) = status.update {
-        println!("Update:    {}: {}", update.state, update.message);
+        print_line(format!("Update:    {}: {}", update.state, update.message))?;
     }
     for task in listing.tasks(&service).iter().filter(|task| task.desired == "running" && task.state != "running") {
         let reason = if task.reason.is_empty() { "starts next" } else { &task.reason };
-        println!("Next:      task {}: {}, {reason}", task.slot, task.state);
+        print_line(format!("Next:      task {}: {}, {reason}", task.slot, task.state))?;
     }
     Ok(())
 }
@@ -258,7 +271,7 @@ async fn scale(writes: &Writes, services: &[String]) -> Result<()> {
         let parsed = argument.split_once('=').and_then(|(name, count)| Some((name, count.parse::<u32>().ok()?)));
         let Some((name, count)) = parsed else { bail!("{argument:?}: expected SERVICE=REPLICAS, such as web=5") };
         writes.scale(name, count).await?;
-        println!("{name} scaled to {count}");
+        print_line(format!("{name} scaled to {count}"))?;
     }
     Ok(())
 }
@@ -266,7 +279,7 @@ async fn scale(writes: &Writes, services: &[String]) -> Result<()> {
 async fn remove(writes: &Writes, services: &[String]) -> Result<()> {
     for service in services {
         writes.remove(service).await?;
-        println!("{service}");
+        print_line(service)?;
     }
     Ok(())
 }

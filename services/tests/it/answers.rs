@@ -1,6 +1,8 @@
 //! Answers of the Docker API that need real engines and daemons, and the recipes of the manual that rely on them.
 
-use crate::cluster::{present_programs, unmet_requirement, wait_for};
+use std::process::Command;
+
+use crate::cluster::{Cluster, present_programs, unmet_requirement, wait_for};
 use crate::engine::{REGISTRY, Swarm, pack, start_registry};
 use crate::host::on_machines;
 use crate::skip::skip;
@@ -22,6 +24,21 @@ fn filters_logs_and_errors_are_those_of_docker() {
         check_second_connect(&swarm[0]);
         check_phrases(&swarm[0], &swarm[2]);
     });
+}
+
+#[test]
+fn list_of_services_ends_quietly_in_a_closed_pipe() {
+    if let Some(reason) = unmet_requirement(&[]) {
+        return skip(&reason);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::of(dir.path(), present_programs(), 1);
+    let host = &cluster.hosts[0];
+    let (_, closed) = std::io::pipe().unwrap();
+
+    let mut command = Command::new(host.program("gossipctl-service"));
+    let output = command.args(["--socket", &host.socket(), "ls"]).stdout(closed).output().unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
 fn check_details(swarm: &Swarm<'_>) {
