@@ -105,6 +105,8 @@ pub(crate) struct Stopped {
     pub(crate) code: Option<i64>,
     /// The task can complete, and its container had ended by itself before.
     pub(crate) had_ended: bool,
+    /// The engine was away, so the agent has stopped its processes.
+    pub(crate) is_without_engine: bool,
 }
 
 /// What the container of a task needs to know of its node.
@@ -230,7 +232,7 @@ impl TaskContainer {
             let had_ended = self.access.engine.stop(&self.name).await?
                 && self.can_complete
                 && self.witness(true).has_ended_alone().await.unwrap_or(false);
-            Ok(Stopped { code: self.exit_code(&self.name).await, had_ended })
+            Ok(Stopped { code: self.exit_code(&self.name).await, had_ended, is_without_engine: false })
         };
         let Some(container) = self.record.container.as_ref().filter(|_| self.holds_slot) else {
             return by_engine.await;
@@ -243,7 +245,7 @@ impl TaskContainer {
         }
         let data = &self.record.data;
         self.access.engine.stop_processes(container, data.signal.as_deref(), Duration::from_secs(data.grace_s)).await?;
-        Ok(Stopped::default())
+        Ok(Stopped { is_without_engine: true, ..Stopped::default() })
     }
 
     /// Stops the container of a task that has failed, or is no longer wanted. If it holds its slot, this returns only when it has ended.

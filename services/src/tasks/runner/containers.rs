@@ -11,7 +11,7 @@ use gossipd_core::reserved::WORKER;
 use tokio::time::Instant;
 
 use super::listing::Doubts;
-use super::own_tasks::{OwnTask, OwnTasks};
+use super::own_tasks::{OwnTask, OwnTasks, WITHOUT_ENGINE};
 use super::steps::{ENGINE_GRACE, Steps};
 use super::worker_lease::WorkerLease;
 use crate::cluster::ListedTask;
@@ -281,7 +281,7 @@ async fn end_tasks_without_engine(own: &mut OwnTasks, steps: &Steps) -> Result<(
             || container.is_none_or(|id| ended.contains(id))
             || Mutant::SilentEngineEndsWriters.is_active()
         {
-            own.set_state(&id, State::Shutdown, Some("the Docker Engine does not answer".to_owned()));
+            own.set_state(&id, State::Shutdown, Some(WITHOUT_ENGINE.to_owned()));
             own.publish(&id).await?;
         } else if !own.has_data(&id) {
             steps.stop(own, &id);

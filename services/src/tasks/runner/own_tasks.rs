@@ -40,6 +40,8 @@ use crate::tasks::fence::FENCED;
 use crate::tasks::listening;
 
 const HOSTNAME_BYTES_MAX: usize = 64;
+/// The error of a task that has ended because its engine is away.
+pub(super) const WITHOUT_ENGINE: &str = "the Docker Engine does not answer";
 /// How long an action has to wait until the record of its task says why. Most delays end with the next pass.
 const DELAY_GRACE: Duration = Duration::from_secs(5);
 /// How long a task stays out of the mesh after the announcement that its engine stops. A task that still runs by then returns.
@@ -495,12 +497,13 @@ impl OwnTasks {
     }
 
     /// The scheduler has stopped the container of a task, which may have ended before.
-    pub(super) fn set_stopped(&mut self, id: &str, Stopped { code, had_ended }: Stopped) {
+    pub(super) fn set_stopped(&mut self, id: &str, Stopped { code, had_ended, is_without_engine }: Stopped) {
         // A held task keeps its slot until its move is decided. It ends with its second stop.
         if let Some(own) = self.tasks.get_mut(id).filter(|own| own.record.is_held && !own.is_suspended) {
             own.is_suspended = true;
         } else if self.get(id).is_some_and(|own| own.record.state.is_live()) {
-            self.set_state(id, if had_ended && code == Some(0) { State::Complete } else { State::Shutdown }, None);
+            let state = if had_ended && code == Some(0) { State::Complete } else { State::Shutdown };
+            self.set_state(id, state, is_without_engine.then(|| WITHOUT_ENGINE.to_owned()));
         }
         self.change(id, |own| own.record.exit_code = own.record.exit_code.or(code));
     }
