@@ -248,7 +248,8 @@ fn config_at_a_mount_of_the_engine_or_behind_a_link_is_read_and_the_file_of_the_
         ] {
             let copies = "--config source=second,target=/etc/app/copy --config source=third,target=/opt/copy";
             let files = format!("--config source=first,target={target} {copies} {mount}");
-            let place = "--detach --stop-signal KILL --constraint node.hostname==swarm1";
+            let place =
+                "--detach --stop-signal KILL --constraint node.hostname==swarm1 --label gossipd.allow-twin=true";
             swarm[0].docker(&format!("service create --name {name} {place} {files} linked sleep 1000"));
             wait_for_replicas(&swarm[0], name, "1/1");
             assert_eq!(exec(engines, name, &format!("/bin/busybox cat {target}")), "# config", "{name}");

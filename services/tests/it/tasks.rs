@@ -74,6 +74,12 @@ networks:
             wait_for_replicas(&swarm[0], &format!("{stack}_db"), "1/1");
             wait_for_replicas(&swarm[0], &format!("{stack}_app"), "1/1");
         }
+        // Two agents that have just started can both begin a task, and one of them then stops it.
+        wait_for("one container for each service", || {
+            let running =
+                engines.iter().map(|engine| engine.run("ps --format '{{.Names}}'")).collect::<Vec<_>>().join("\n");
+            if running.split_whitespace().count() == 4 { Ok(()) } else { Err(running) }
+        });
         for stack in ["shop", "blog"] {
             let address = exec(engines, &format!("{stack}_db"), "/bin/busybox ip -4 addr show dev eth0");
             let address = address.split("inet ").nth(1).unwrap().split('/').next().unwrap().to_owned();
