@@ -3,7 +3,7 @@
 //! - It covers the endpoints of `gossipctl endpoint add` and of the services directory that have no check, at addresses of this machine.
 //! - It reads the kernel's table of sockets, once for all endpoints, and opens no connection.
 //! - A port on which no server has listened is left alone, as a firewall rule may lead it elsewhere.
-//! - It enables only an endpoint that it has taken out itself. The text of the failure shows that ([`is_only_silent`]).
+//! - It enables only an endpoint that it has taken out itself. A label shows that ([`is_only_silent`]).
 //!
 //! # Other versions
 //! A daemon without the watch would never enable such an endpoint again. So the disk gets it as enabled when the daemon stops
@@ -17,9 +17,11 @@ use gossipd_client::api::{CHECK_FALL_DEFAULT, CHECK_INTERVAL_DEFAULT};
 use gossipd_core::driver::OwnEndpoint;
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointState, Protocol};
-use gossipd_core::reserved::{CHECK_FAILURE_LABEL, CHECK_LABEL, FILE_LABEL, WATCH_LABEL, WATCH_PORT, is_held};
+use gossipd_core::reserved::{
+    CHECK_FAILURE_LABEL, CHECK_LABEL, FILE_LABEL, Failure, Silence, WATCH_LABEL, WATCH_PORT, is_held,
+};
 use gossipd_core::tcp_listeners::TcpListeners;
-use gossipd_core::traffic::{is_only_silent, silent_port_failure};
+use gossipd_core::traffic::is_only_silent;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -136,11 +138,11 @@ impl PortWatch {
         }
         let Some(sockets) = Sockets::read() else { return Vec::new() };
 
-        let is_starting = self.state.read().has_rebooted();
+        let silence = if self.state.read().has_rebooted() { Silence::Starting } else { Silence::Lost };
         let enabled = Own::of(node).endpoints.into_iter().filter(|(_, own)| own.state == EndpointState::Enabled);
         let silent = enabled.filter_map(|(key @ (network, id), endpoint)| {
             let port = memory.silent_port(key, &endpoint, &sockets)?;
-            Some(Write::SetHealth { network, id, failure: Some(silent_port_failure(port, is_starting)) })
+            Some(Write::SetHealth { network, id, failure: Some(silent_port_failure(port, silence)) })
         });
         silent.collect()
     }
@@ -152,8 +154,8 @@ impl PortWatch {
     }
 
     /// Why an endpoint that is about to take traffic has to wait for its server.
-    pub(super) fn start_failure(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: &Sockets) -> Option<String> {
-        lock(&self.memory).silent_port(key, endpoint, sockets).map(|port| silent_port_failure(port, true))
+    pub(super) fn start_failure(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: &Sockets) -> Option<Failure> {
+        lock(&self.memory).silent_port(key, endpoint, sockets).map(|port| silent_port_failure(port, Silence::Starting))
     }
 
     /// Watches the ports, for ever.
@@ -209,6 +211,12 @@ impl PortWatch {
     }
 }
 
+fn silent_port_failure(port: u16, silence: Silence) -> Failure {
+    let yet = if silence == Silence::Starting { " yet" } else { "" };
+    let reason = format!("no server listens{yet} on port {port} (--check none turns this watch off)");
+    Failure { reason, silence: Some(silence) }
+}
+
 fn is_out(endpoint: &Endpoint) -> bool {
     is_only_silent(endpoint.state, &endpoint.labels)
 }
@@ -217,7 +225,7 @@ async fn record(core: &CoreHandle, write: Write) -> Result<(), Stopped> {
     let Write::SetHealth { id, failure, .. } = write.clone() else { return Ok(()) };
     match (core.write(write).await, failure) {
         (Err(WriteRefused::Stopped(stopped)), _) => return Err(stopped),
-        (Ok(Some(_)), Some(reason)) => tracing::warn!(endpoint = %id, reason, "endpoint is unhealthy"),
+        (Ok(Some(_)), Some(Failure { reason, .. })) => tracing::warn!(endpoint = %id, reason, "endpoint is unhealthy"),
         (Ok(Some(_)), None) => tracing::info!(endpoint = %id, "endpoint is healthy"),
         // Nothing has changed, or the endpoint is gone.
         _ => {}
@@ -229,7 +237,7 @@ async fn record(core: &CoreHandle, write: Write) -> Result<(), Stopped> {
 #[derive(Debug, Default)]
 struct Silences {
     since: BTreeMap<OwnEndpoint, Instant>,
-    /// The endpoints that this process has taken out. A full table has no room for the text that tells so.
+    /// The endpoints that this process has taken out. A full table has no room for the label that tells so.
     taken_out: BTreeSet<OwnEndpoint>,
 }
 
@@ -262,7 +270,7 @@ impl Silences {
             self.since.insert(key, since);
             let is_due = endpoint.state == EndpointState::Enabled && now - since >= patience;
             if is_due {
-                writes.push(Write::SetHealth { network, id, failure: Some(silent_port_failure(port, false)) });
+                writes.push(Write::SetHealth { network, id, failure: Some(silent_port_failure(port, Silence::Lost)) });
             }
             if is_due || is_unexplained {
                 self.taken_out.insert(key);
@@ -283,7 +291,7 @@ pub(super) fn last_writes(node: &Node) -> Vec<Write> {
     let enabled = own.filter_map(|(name, body)| {
         let mut endpoint = body.endpoint().ok().filter(is_out)?;
         endpoint.state = EndpointState::Enabled;
-        endpoint.labels.remove(CHECK_FAILURE_LABEL);
+        Failure::set(&mut endpoint.labels, None);
         Some(Write::Set { network: name.network, endpoints: vec![(name.id, Some(endpoint))] })
     });
     enabled.collect()
@@ -300,9 +308,10 @@ mod tests {
     #[test]
     fn short_gap_changes_nothing_and_the_failure_that_a_program_has_reported_stays() {
         let (mut silences, start) = (Silences::default(), Instant::now());
-        let mut look = |ms: u64, failure: Option<&str>, silent: Option<u16>| {
+        let mut look = |ms: u64, failure: Option<&Failure>, silent: Option<u16>| {
             let state = if failure.is_some() { EndpointState::Unhealthy } else { EndpointState::Enabled };
-            let labels = failure.map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.to_owned())).into_iter().collect();
+            let mut labels = BTreeMap::new();
+            Failure::set(&mut labels, failure);
             let key = (NetworkId::HOST, EndpointId::from_bytes([1; 16]));
             let own =
                 Own { endpoints: [(key, Endpoint { state, labels, ..Endpoint::default() })].into(), is_drained: false };
@@ -311,10 +320,12 @@ mod tests {
                 _ => None,
             }
         };
-        let text = silent_port_failure(80, false);
+        let lost = silent_port_failure(80, Silence::Lost);
         assert_eq!([look(0, None, Some(80)), look(1_900, None, None)], [None, None]);
-        assert_eq!([look(2_100, None, Some(80)), look(4_100, None, Some(80))], [None, Some(Some(text.clone()))]);
-        assert_eq!(look(5_000, Some(&text), None), Some(None));
-        assert_eq!(look(6_000, Some("the replica lags"), None), None);
+        assert_eq!([look(2_100, None, Some(80)), look(4_100, None, Some(80))], [None, Some(Some(lost.clone()))]);
+
+        let reworded = Failure { reason: "any words".to_owned(), ..lost.clone() };
+        assert_eq!(look(5_000, Some(&reworded), None), Some(None));
+        assert_eq!(look(6_000, Some(&Failure::reported(lost.reason)), None), None);
     }
 }

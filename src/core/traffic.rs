@@ -10,29 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::network::EndpointState;
 use crate::record::{Availability, Status};
-use crate::reserved::{CHECK_FAILURE_LABEL, CHECK_LABEL};
-
-/// How the failure of an endpoint begins if the watch of its port has taken it out. Nodes of other versions read this.
-const SILENT_PORT: &str = "no server listens ";
-/// The same while the server is expected to start.
-const STARTING_PORT: &str = "no server listens yet ";
-
-/// The failure of an endpoint whose port has lost its server.
-pub fn silent_port_failure(port: u16, is_starting: bool) -> String {
-    let start = if is_starting { STARTING_PORT } else { SILENT_PORT };
-    format!("{start}on port {port} (--check none turns this watch off)")
-}
+use crate::reserved::{CHECK_LABEL, Silence};
 
 /// Whether only the watch of its port has taken an endpoint out.
 pub fn is_only_silent(state: EndpointState, labels: &BTreeMap<String, String>) -> bool {
-    state == EndpointState::Unhealthy
-        && !labels.contains_key(CHECK_LABEL)
-        && labels.get(CHECK_FAILURE_LABEL).is_some_and(|why| why.starts_with(SILENT_PORT))
-}
-
-/// Whether a failure only says that a watched server has not started yet.
-pub fn is_start_failure(why: &str) -> bool {
-    why.starts_with(STARTING_PORT)
+    state == EndpointState::Unhealthy && !labels.contains_key(CHECK_LABEL) && Silence::of(labels).is_some()
 }
 
 /// What decides whether Prometheus scrapes an endpoint.

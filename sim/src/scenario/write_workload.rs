@@ -10,6 +10,7 @@ use gossipd::node::endpoints::store::EndpointStore;
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointState, NetworkId, Service};
 use gossipd::record::{NodeId, Version};
 use gossipd::wire::endpoint_delta::{Delta, Scope};
+use gossipd_core::reserved::Failure;
 use rand::RngExt;
 use rand::rngs::ChaCha12Rng;
 use serde::{Deserialize, Serialize};
@@ -177,7 +178,11 @@ fn any_write(rng: &mut ChaCha12Rng, (host, network): (HostId, NetworkId), slots:
         2 => Write::Detach(network),
         3 | 4 => Write::SetState { network, id, state: EndpointState::Disabled },
         5 => Write::SetState { network, id, state: EndpointState::Enabled },
-        6..=8 => Write::SetHealth { network, id, failure: rng.random::<bool>().then(|| "refused".to_owned()) },
+        6..=8 => Write::SetHealth {
+            network,
+            id,
+            failure: rng.random::<bool>().then(|| Failure::reported("refused".to_owned())),
+        },
         9 => Write::Replace {
             network,
             endpoints: some(rng).into_iter().filter_map(|(id, new)| Some((id, new?))).collect(),

@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 
 use gossipd::node::{Node, Write};
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, Service};
-use gossipd_core::reserved::CHECK_LABEL;
+use gossipd_core::reserved::{CHECK_LABEL, Failure};
 use gossipd_core::streak::Streak;
 
 use super::World;
@@ -174,7 +174,7 @@ fn run_check(
     let name = EndpointName { network: network_id(NETWORK), owner: world.node_id(host), id: endpoint_id(n) };
     let endpoint = world.node(host).and_then(|node| node.endpoints().endpoint(name));
     if endpoint.is_some_and(|endpoint| (endpoint.state == EndpointState::Enabled) != is_healthy) {
-        let failure = (!is_healthy).then(|| "refused".to_owned());
+        let failure = (!is_healthy).then(|| Failure::reported("refused".to_owned()));
         let write = Write::SetHealth { network: name.network, id: name.id, failure };
         world.arrive(host, Input::Write { writer: Writer::Check, write });
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use gossipd_core::driver::{OwnEndpoint, Terms};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
-use gossipd_core::reserved::{NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
+use gossipd_core::reserved::{Failure, NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
 
 use super::health_checks::Check;
 use super::writes::{drafted, id_of_task};
@@ -63,7 +63,7 @@ async fn check_again(core: &CoreHandle, ports: &PortWatch, own: &Own) {
             continue;
         };
         let failure = match Check::of_labels(&endpoint.labels) {
-            Ok(Some(check)) => check.run().await.err(),
+            Ok(Some(check)) => check.run().await.err().map(Failure::reported),
             _ => sockets.as_ref().and_then(|sockets| ports.start_failure(key, endpoint, sockets)),
         };
         if failure.is_some() {

@@ -14,7 +14,7 @@ use gossipd_core::driver::{OwnEndpoint, Terms};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkError, NetworkId};
-use gossipd_core::reserved::Registered;
+use gossipd_core::reserved::{Failure, Registered};
 use gossipd_core::traffic::is_only_silent;
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
@@ -58,9 +58,10 @@ impl Parsed {
             let present = drafted(node, self.network, id).filter(has_check);
             if present.as_ref().is_none_or(|present| present.state != EndpointState::Enabled) {
                 endpoint.state = EndpointState::Unhealthy;
-                endpoint
-                    .labels
-                    .extend(present.and_then(|mut present| present.labels.remove_entry(CHECK_FAILURE_LABEL)));
+                let failure = present.and_then(|present| Failure::of(&present.labels));
+                if failure.is_some() {
+                    Failure::set(&mut endpoint.labels, failure.as_ref());
+                }
             }
         }
         self.endpoints
@@ -107,7 +108,7 @@ pub(crate) async fn parse_endpoints(
 fn await_server(ports: &PortWatch, key: OwnEndpoint, endpoint: &mut Endpoint, sockets: &Sockets) {
     let Some(failure) = ports.start_failure(key, endpoint, sockets) else { return };
     endpoint.state = EndpointState::Unhealthy;
-    endpoint.labels.insert(CHECK_FAILURE_LABEL.to_owned(), failure);
+    Failure::set(&mut endpoint.labels, Some(&failure));
 }
 
 /// Gives an endpoint that is only written again the state that an operator or a program has given to its stored form.
@@ -115,9 +116,7 @@ pub(crate) fn keep_state(stored: &Endpoint, new: &mut Endpoint) {
     // `Parsed::with_health` keeps the result of a check of the daemon.
     if stored.state == EndpointState::Disabled || !new.labels.contains_key(CHECK_LABEL) {
         new.state = stored.state;
-        new.labels.remove(CHECK_FAILURE_LABEL);
-        new.labels
-            .extend(stored.labels.get(CHECK_FAILURE_LABEL).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.clone())));
+        Failure::set(&mut new.labels, Failure::of(&stored.labels).as_ref());
     }
 }
 
@@ -301,7 +300,7 @@ pub(crate) async fn change(
             }
             EndpointChange::State(EndpointState::Enabled) if sockets.is_some() => {
                 present.state = EndpointState::Enabled;
-                present.labels.remove(CHECK_FAILURE_LABEL);
+                Failure::set(&mut present.labels, None);
                 if let Some(sockets) = &sockets {
                     await_server(&ports, (network, id), &mut present, sockets);
                 }
@@ -313,7 +312,8 @@ pub(crate) async fn change(
                 let is_reported =
                     present.state == EndpointState::Unhealthy && !is_only_silent(present.state, &present.labels);
                 let known = present.labels.get(CHECK_FAILURE_LABEL).filter(|_| is_reported);
-                Write::SetHealth { network, id, failure: failure.map(|reason| known.cloned().unwrap_or(reason)) }
+                let failure = failure.map(|reason| Failure::reported(known.cloned().unwrap_or(reason)));
+                Write::SetHealth { network, id, failure }
             }
             EndpointChange::Remove => Write::Set { network, endpoints: vec![(id, None)] },
         }
@@ -328,7 +328,7 @@ pub(crate) async fn change(
 fn of_missing(network: NetworkId, id: EndpointId, change: EndpointChange) -> Write {
     match change {
         EndpointChange::State(state) => Write::SetState { network, id, state },
-        EndpointChange::Health(failure) => Write::SetHealth { network, id, failure },
+        EndpointChange::Health(failure) => Write::SetHealth { network, id, failure: failure.map(Failure::reported) },
         EndpointChange::Remove => Write::Set { network, endpoints: vec![(id, None)] },
     }
 }

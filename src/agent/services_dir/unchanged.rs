@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use gossipd_client::api::{CHECK_FAILURE_LABEL, FILE_LABEL};
+use gossipd_client::api::FILE_LABEL;
 use gossipd_core::node::Node;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointState, NetworkId};
+use gossipd_core::reserved::Failure;
 
 use super::files::Registration;
 use crate::agent::convert::{parse_endpoint, strip_check_login};
@@ -47,7 +48,8 @@ fn out_of_use(node: &Node, network: NetworkId) -> BTreeMap<String, Endpoint> {
 /// Whether an entry has made this endpoint. What the daemon has added does not count, such as an address of this node (`own`).
 fn defines(service: &Registration, stored: &Endpoint, own: &[Option<IpAddr>]) -> bool {
     let as_in_file = |mut endpoint: Endpoint| {
-        endpoint.labels.retain(|key, _| key != FILE_LABEL && key != CHECK_FAILURE_LABEL);
+        endpoint.labels.remove(FILE_LABEL);
+        Failure::set(&mut endpoint.labels, None);
         strip_check_login(&mut endpoint.labels);
         endpoint.addresses.retain(|cidr| !own.iter().flatten().any(|addr| *cidr == Cidr::host(*addr)));
         Endpoint { task: None, state: EndpointState::Enabled, ..endpoint }

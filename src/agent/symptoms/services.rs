@@ -18,8 +18,7 @@ use gossipd_client::api::RegisteredState;
 use gossipd_core::node::{Instant, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
 use gossipd_core::record::{NodeId, Status};
-use gossipd_core::reserved::{MONITOR_LABEL, RebootTimes, TASK_LABEL};
-use gossipd_core::traffic::is_start_failure;
+use gossipd_core::reserved::{MONITOR_LABEL, RebootTimes, Silence, TASK_LABEL};
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::gone::Gone;
@@ -228,7 +227,8 @@ impl Services {
         let before = old.and_then(|old| self.remove(name, old));
         let Some(new) = new else { return };
 
-        let has_failed = new.labels.get(CHECK_FAILURE_LABEL).is_some_and(|why| !is_start_failure(why));
+        let has_failed =
+            new.labels.contains_key(CHECK_FAILURE_LABEL) && Silence::of(&new.labels) != Some(Silence::Starting);
         let onset = match old {
             Some(old) if has_failed && old.state == EndpointState::Enabled && !was_down => Onset::Failure,
             None if has_failed => Onset::Unseen,

@@ -16,7 +16,7 @@ export const portsOf = ({ ports }) =>
  * Without the reason of a failed check, which has its own place.
  * @param {Endpoint} endpoint
  */
-export const labelsOf = ({ labels }) => Object.entries(labels).filter(([key]) => key !== FAILURE_LABEL);
+export const labelsOf = ({ labels }) => Object.entries(labels).filter(([key]) => key !== FAILURE_LABEL && key !== "gossipd.check.silence");
 
 /**
  * @param {Instance} instance

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::node::{Instant, Write};
 use crate::record::network::{EndpointId, NetworkId};
+use crate::reserved::Failure;
 use crate::streak::Streak;
 
 /// Shortest time between two writes that change only the reason.
@@ -34,7 +35,7 @@ impl CheckResults {
 
         // A check that fails for several reasons in turn does not change the label each time.
         self.reason.take_if(|(_, since)| result.is_ok() || now - *since >= REASON_INTERVAL);
-        let failure = result.err().map(|why| self.reason.get_or_insert((why, now)).0.clone());
+        let failure = result.err().map(|why| Failure::reported(self.reason.get_or_insert((why, now)).0.clone()));
         Some(Write::SetHealth { network: self.network, id: self.id, failure })
     }
 }
@@ -49,7 +50,7 @@ mod tests {
         let mut at = |seconds: u64, failure: Option<&str>| {
             let result = failure.map_or(Ok(()), |why| Err(why.to_owned()));
             match results.add(Instant::ZERO + Duration::from_secs(seconds), result) {
-                Some(Write::SetHealth { failure, .. }) => failure,
+                Some(Write::SetHealth { failure, .. }) => failure.map(|failure| failure.reason),
                 other => panic!("{other:?}"),
             }
         };

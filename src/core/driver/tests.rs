@@ -135,7 +135,7 @@ impl Host {
     }
 
     fn check(&mut self, n: u8, passes: bool) -> u32 {
-        let failure = (!passes).then(|| "refused".to_owned());
+        let failure = (!passes).then(|| crate::reserved::Failure::reported("refused".to_owned()));
         self.write(Write::SetHealth { network: NET, id: EndpointId::from_bytes([n; 16]), failure }, Terms::Unchanged)
     }
 

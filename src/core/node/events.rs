@@ -13,6 +13,7 @@ use super::members::member::{KnownMember, Member};
 use crate::record::network::{Endpoint, EndpointId, EndpointState, Mac, NetworkId};
 use crate::record::spec::{Hlc, SpecEntry};
 use crate::record::{ClusterId, NodeId, NodeMeta, Role, Version};
+use crate::reserved::Failure;
 use crate::wire::certificate::{Anchors, Credential};
 use crate::wire::endpoint_delta::{Body, Delta, Key, Scope};
 use crate::wire::signed_spec::SignedSpec;
@@ -345,7 +346,7 @@ pub enum Write {
         /// The endpoint.
         id: EndpointId,
         /// Why the check fails; `None` if it passes.
-        failure: Option<String>,
+        failure: Option<Failure>,
     },
     /// Replace all endpoints of this node in a network.
     Replace {

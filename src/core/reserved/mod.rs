@@ -11,11 +11,13 @@
 //! | `reports` | the kinds of problems that the services agent reports |
 //! | `links` | the network devices of the services agent |
 //! | `maintenance` | how an endpoint was registered; the notes and marks of endpoints that are out for maintenance |
+//! | `failures` | why an endpoint is unhealthy |
 //! | `times` | the grace period of a reboot |
 //! | `hidden` | what users without write access do not see of specs |
 //! | `features` | which members know a feature |
 
 mod calls;
+mod failures;
 mod features;
 #[cfg(feature = "hidden")]
 pub mod hidden;
@@ -27,6 +29,7 @@ mod times;
 mod values;
 
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
+pub use self::failures::{Failure, Silence};
 pub use self::features::{Feature, Programs};
 pub use self::links::{AGENT_LINKS, BRIDGE_LINK, CLIENTS_LINK, SECURE_LINK, TUNNEL_LINK};
 pub use self::maintenance::{

@@ -117,6 +117,8 @@ names! {
     MARK_LABEL = "gossipd.turn", Label, Program, 11;
     /// Label of an unhealthy endpoint: why its health check fails. The endpoint's node writes it.
     CHECK_FAILURE_LABEL = "gossipd.check.failure", Label, Daemon, 3;
+    /// Label beside [`CHECK_FAILURE_LABEL`] if the watch of a port has taken the endpoint out: see [`Silence`](super::Silence).
+    SILENCE_LABEL = "gossipd.check.silence", Label, Daemon, 11;
     /// Label with the file in the services directory that defines the endpoint. Set by the daemon.
     FILE_LABEL = "gossipd.file", Label, Daemon, 1;
     /// Key in the metadata of a member, with the value `indirect`: the daemon that lists the member does not reach it itself.

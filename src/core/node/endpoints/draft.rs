@@ -27,7 +27,7 @@ use crate::node::context::Context;
 use crate::node::{Effect, Identity, Write};
 use crate::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId};
 use crate::record::{NodeId, Version};
-use crate::reserved::CHECK_LABEL;
+use crate::reserved::{CHECK_LABEL, Failure};
 use crate::wire::endpoint_delta::{Change, ClaimedEndpoint, Delta, Key, Scope, TableProof, VersionRef};
 
 /// What the disk has missed of one table.
@@ -190,7 +190,7 @@ impl Draft {
         core: &mut Context,
         applied: &mut EndpointStore,
         name: EndpointName,
-        failure: Option<&str>,
+        failure: Option<&Failure>,
     ) -> Result<Outcome, WriteError> {
         let present = applied.claimed(name).ok_or(WriteError::NoEndpoint(name.id))?;
         let has_room = applied.has_room_for_reason(failure) && self.tables.has_room_for_reason(failure);

@@ -182,7 +182,7 @@ impl Endpoints {
         match write {
             Write::SetHealth { network, id, failure } if !core.config.has(Mutant::ResultsWaitForDisk) => {
                 let name = EndpointName { network, owner: core.me.id, id };
-                let outcome = self.draft.set_health(core, &mut self.store, name, failure.as_deref())?;
+                let outcome = self.draft.set_health(core, &mut self.store, name, failure.as_ref())?;
                 Ok(self.publish_own(core, members, now, outcome))
             }
             write => {

@@ -14,9 +14,9 @@ use super::owner_table::{Fit, OwnerTable, TableId, Usage};
 use super::quotas::{OWNER_BYTES_MAX, OWNER_RECORDS_MAX};
 use crate::record::Version;
 use crate::record::network::{
-    ATTACHMENTS_MAX, Attachment, CHECK_FAILURE_LABEL, Endpoint, EndpointId, EndpointName, EndpointState, Mac,
-    NetworkError, NetworkId,
+    ATTACHMENTS_MAX, Attachment, Endpoint, EndpointId, EndpointName, EndpointState, Mac, NetworkError, NetworkId,
 };
+use crate::reserved::Failure;
 use crate::wire::endpoint_delta::{Body, Change, ClaimedEndpoint, Delta, Key, Scope, VersionRef};
 use crate::wire::evidence::Signature;
 
@@ -151,7 +151,7 @@ impl EndpointStore {
         self.claim_endpoints(generation, network, [(id, Some(Endpoint { state, ..endpoint }))], outlook)
     }
 
-    /// Records the result of a health check: the state of the endpoint, and why the check fails ([`CHECK_FAILURE_LABEL`]).
+    /// Records the result of a health check: the state of the endpoint, and why the check fails.
     /// Changes nothing if the endpoint is disabled.
     ///
     /// # Errors
@@ -161,19 +161,20 @@ impl EndpointStore {
         generation: u64,
         network: NetworkId,
         id: EndpointId,
-        failure: Option<String>,
+        failure: Option<Failure>,
     ) -> Result<Outcome, WriteError> {
         let name = EndpointName { network, owner: self.me, id };
         let endpoint = self.claimed(name).ok_or(WriteError::NoEndpoint(id))?;
-        let failure = failure.as_deref();
+        let failure = failure.as_ref();
         let body = with_health(endpoint, failure, self.has_room_for_reason(failure));
         let changes = body.map(|body| Change { key: id.into(), body: Some(body) });
         self.write(generation, Scope::Network(network), Vec::from_iter(changes))
     }
 
-    /// Whether the quota of this node has room for the label with that reason.
-    pub(in crate::node) fn has_room_for_reason(&self, failure: Option<&str>) -> bool {
-        let label_bytes = failure.map_or(0, |why| CHECK_FAILURE_LABEL.len() + why.len() + LENGTHS_BYTES_MAX);
+    /// Whether the quota of this node has room for the labels of that failure.
+    pub(in crate::node) fn has_room_for_reason(&self, failure: Option<&Failure>) -> bool {
+        let labels = failure.into_iter().flat_map(Failure::labels);
+        let label_bytes = labels.map(|(key, value)| key.len() + value.len() + LENGTHS_BYTES_MAX).sum();
         let label = Usage { records: 0, bytes: label_bytes };
         self.quotas.of_owner_after(self.me, Usage::default(), label).bytes <= OWNER_BYTES_MAX
     }
@@ -368,18 +369,18 @@ impl EndpointStore {
 }
 
 /// The record of an endpoint after the result of its check; none: it stays as it is. `has_room`: the reason may make it larger.
-pub(in crate::node) fn with_health(old: ClaimedEndpoint, failure: Option<&str>, has_room: bool) -> Option<Body> {
+pub(in crate::node) fn with_health(old: ClaimedEndpoint, failure: Option<&Failure>, has_room: bool) -> Option<Body> {
     let ClaimedEndpoint { endpoint: old, claims } = old;
     let state = if failure.is_none() { EndpointState::Enabled } else { EndpointState::Unhealthy };
-    let is_same = old.state == state && old.labels.get(CHECK_FAILURE_LABEL).map(String::as_str) == failure;
+    let is_same = old.state == state && Failure::of(&old.labels).as_ref() == failure;
     if is_same || old.state == EndpointState::Disabled {
         return None;
     }
 
     let mut plain = Endpoint { state, ..old.clone() };
-    plain.labels.remove(CHECK_FAILURE_LABEL);
+    Failure::set(&mut plain.labels, None);
     let mut explained = plain.clone();
-    explained.labels.extend(failure.filter(|_| has_room).map(|why| (CHECK_FAILURE_LABEL.to_owned(), why.to_owned())));
+    Failure::set(&mut explained.labels, failure.filter(|_| has_room));
     // The reason must not keep an endpoint with many labels in traffic.
     let encode = |endpoint| ClaimedEndpoint { endpoint, claims: claims.clone() }.body().ok();
     let body = encode(explained).or_else(|| encode(plain))?;
