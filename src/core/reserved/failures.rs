@@ -1,4 +1,4 @@
-//! Why an endpoint is unhealthy: a text for people, and a word for programs. Both labels are always written together.
+//! Why an endpoint is unhealthy: a text for people, and a word for programs. Both labels are written together.
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ use crate::record::Version;
 use crate::record::network::{
     ATTACHMENTS_MAX, Attachment, Endpoint, EndpointId, EndpointName, EndpointState, Mac, NetworkError, NetworkId,
 };
-use crate::reserved::Failure;
+use crate::reserved::{Failure, SILENCE_LABEL};
 use crate::wire::endpoint_delta::{Body, Change, ClaimedEndpoint, Delta, Key, Scope, VersionRef};
 use crate::wire::evidence::Signature;
 
@@ -147,7 +147,11 @@ impl EndpointStore {
         outlook: Option<Outlook<'_>>,
     ) -> Result<Outcome, WriteError> {
         let name = EndpointName { network, owner: self.me, id };
-        let endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
+        let mut endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
+        // After a downgrade, 0.10.0 would take this label for a change of the endpoint's file, and enable the endpoint again.
+        if state != EndpointState::Unhealthy {
+            endpoint.labels.remove(SILENCE_LABEL);
+        }
         self.claim_endpoints(generation, network, [(id, Some(Endpoint { state, ..endpoint }))], outlook)
     }
 
