@@ -56,7 +56,7 @@ use self::documents::Documents;
 use self::index::{Group, Index};
 use self::pasts::Pasts;
 use self::recovery::Recovery;
-use self::spec_changes::SpecChanges;
+use self::spec_changes::{Concerned, SpecChanges};
 use self::stamps::{Stamp, Stamps};
 use self::tasks::ListedTasks;
 pub(crate) use self::tasks::{ListedTask, NetworksInUse, TaskAddress};
@@ -151,7 +151,7 @@ impl Tables {
         self.index.apply(update, &self.network, self.stamps.latest);
         self.members.apply(update);
         self.network.apply(update);
-        self.tasks.apply(update, &mut self.stamps);
+        let emptied = self.tasks.apply(update, &mut self.stamps).map(|id| Concerned::Only(vec![id]));
         let mut removed = self.services.apply(update);
         self.overlays.apply(update);
         self.configs.apply(update);
@@ -168,7 +168,7 @@ impl Tables {
         let has_tasks = |service: &Arc<Document>| self.tasks.services().contains_key(&service.id);
         removed.retain(|service| has_tasks(service) && !self.services.exists(&service.id, &service.name));
         self.removed_services = removed;
-        for concerned in concerned_before.into_iter().chain(self.concerned_by(update)) {
+        for concerned in concerned_before.into_iter().chain(self.concerned_by(update)).chain(emptied) {
             self.note_concerned(concerned);
         }
 
@@ -236,7 +236,7 @@ impl Tables {
         }
     }
 
-    /// The ids of the services that were created, changed or removed after a look. None: any service may be concerned.
+    /// The ids of the services that were created, changed or removed, or have lost their last task, after a look. None: any service may be concerned.
     pub(crate) fn changed_specs(&self, since: Stamp) -> Option<BTreeSet<&String>> {
         self.spec_changes.recent.since(since).filter(|_| self.stamps.all_services <= since)
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use gossipd::api::SpecEntry;
 use gossipd::api::watch::Values;
 use gossipd::client::Update;
-use gossipd_core::reserved::{SERVICES, VIRTUAL_ADDRESSES, reserved_prefix};
+use gossipd_core::reserved::{PAST, SERVICES, VIRTUAL_ADDRESSES, reserved_prefix};
 
 use super::Tables;
 use super::stamps::{Recent, Stamp};
 
-/// The changes of specs that have concerned only their own service.
+/// The changes of registers, and the ends of last tasks, that have concerned only their own service.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SpecChanges {
     /// By the ids of the services that exist.
@@ -43,6 +43,10 @@ impl Tables {
         };
         if let Some(rest) = register.strip_prefix(SERVICES) {
             return Some(self.concerned_by_spec(rest.split('/').next().unwrap_or(rest)));
+        }
+        if let Some(rest) = register.strip_prefix(PAST) {
+            let service = self.services.with_id(rest.split('/').next().unwrap_or(rest));
+            return Some(service.map_or(Concerned::Only(Vec::new()), |service| self.concerned_by_spec(&service.name)));
         }
         if register.starts_with(VIRTUAL_ADDRESSES) {
             let services = entries.iter().filter_map(|entry| self.services.with_id(entry.value.as_deref()?));

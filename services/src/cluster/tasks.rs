@@ -154,7 +154,8 @@ pub(crate) struct ListedTasks {
 }
 
 impl ListedTasks {
-    pub(super) fn apply(&mut self, update: &Update, stamps: &mut Stamps) {
+    /// Returns the id of the service whose last task has gone. Its stamp goes with that task.
+    pub(super) fn apply(&mut self, update: &Update, stamps: &mut Stamps) -> Option<String> {
         match update {
             Update::Snapshot { endpoints, .. } => {
                 *self = Self::default();
@@ -167,14 +168,15 @@ impl ListedTasks {
                 if let Values::Endpoints { old, new } = &change.values
                     && let Some(endpoint) = new.as_ref().or(old.as_ref())
                 {
-                    self.set(key(endpoint), new.as_deref().and_then(ListedTask::read), stamps);
+                    return self.set(key(endpoint), new.as_deref().and_then(ListedTask::read), stamps);
                 }
             }
             Update::Resumed { .. } | Update::Resync { .. } => {}
         }
+        None
     }
 
-    fn set(&mut self, key: Key, new: Option<ListedTask>, stamps: &mut Stamps) {
+    fn set(&mut self, key: Key, new: Option<ListedTask>, stamps: &mut Stamps) -> Option<String> {
         let old = self.all.remove(&key);
         for task in old.as_deref().into_iter().chain(&new) {
             self.recent.note(stamps.latest, task.service_id.clone());
@@ -189,11 +191,8 @@ impl ListedTasks {
             self.all.insert(key, Arc::clone(&new));
             Arc::make_mut(self.services.entry(new.service_id.clone()).or_default()).set(key, Some(new), stamps);
         }
-        if let Some(old) = old.filter(|old| self.of_service(&old.service_id).next().is_none()) {
-            // The stamp of the service goes with its last task.
-            self.services.remove(&old.service_id);
-            stamps.all_services = stamps.latest;
-        }
+        let last = old.filter(|old| self.of_service(&old.service_id).next().is_none())?;
+        self.services.remove_entry(&last.service_id).map(|(id, _)| id)
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&ListedTask> {

@@ -1,7 +1,7 @@
 //! Which services a pass has to plan. A service *rests* if its last plan has asked nothing of any node. It is planned again when one of its
 //! tasks changes, when something changes that concerns all services, or at the deadline of that plan.
 //!
-//! A change of a member, a register, or a task with data or reservations plans all services, as a finer rule could miss a cause. The
+//! A change of a member, or of a service or task with data or reservations, plans all services, as a finer rule could miss a cause. The
 //! simulation compares the result with full passes at random moments. There is no periodic pass, as its cost at rest would grow with the
 //! cluster.
 //!
