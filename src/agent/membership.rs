@@ -22,6 +22,9 @@ use super::protocol_task::handle::CoreHandle;
 use super::security::Trust;
 use super::security::standing::Surroundings;
 
+/// So many that writes of several registers each seldom share one, and go to the disk together.
+pub(crate) const REGISTER_LOCKS: usize = 256;
+
 /// A running membership.
 pub(super) struct Membership {
     /// Keys and certificates.
@@ -33,8 +36,8 @@ pub(super) struct Membership {
     /// The leader term that this node publishes.
     pub leadership: Arc<Leadership>,
     /// Held until the new value of a register is in force. A write that compares versions holds it alone; others go to the disk together.
-    /// Names share these locks.
-    pub register_locks: [tokio::sync::RwLock<()>; 32],
+    /// Names share these [`REGISTER_LOCKS`] locks.
+    pub register_locks: Vec<tokio::sync::RwLock<()>>,
     /// Held from the check that other managers have the secrets of a manager until it is none any more.
     pub handover_lock: tokio::sync::Mutex<()>,
     /// The history of the event stream.

@@ -2,6 +2,7 @@
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -15,13 +16,16 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::locks::{Held, Locks, Scope};
 use crate::host::Pending;
 use crate::model::protocol::{NETWORK, line};
 
 /// Locked by the program that writes documents.
 const LOCK: &str = "/run/gossipd-services.lock";
 /// The writers of this program queue here, so only another program has to be polled for.
-static WRITERS: Mutex<()> = Mutex::const_new(());
+static WRITERS: LazyLock<Locks> = LazyLock::new(Locks::default);
+/// [`LOCK`], as long as a writer of this program holds it.
+static LOCKED: Mutex<Weak<Option<File>>> = Mutex::const_new(Weak::new());
 const BUSY: &str = "this machine is still busy with earlier changes: try again";
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,8 +34,6 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_millis(500);
 const ANSWER_BYTES_MAX: u64 = 128 * 1024;
 
 pub(crate) type Answer<'a, T> = Pending<'a, Result<T, ClientError>>;
-/// A lock, until it is dropped.
-pub(crate) type Held<'a> = Box<dyn Send + Sync + 'a>;
 
 /// The methods are those of [`Client`].
 pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
@@ -63,8 +65,9 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
     /// Writes all registers or none.
     fn write_registers(&self, request: RegistersRequest) -> Answer<'_, ()>;
 
-    /// Waits until no other program of this machine writes documents: two would fill the same pieces. The lock ends with the value.
-    fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>>;
+    /// Waits until no other program of this machine writes documents: two would fill the same pieces. Within this program, it waits only
+    /// for writes that may conflict. The lock ends with the value.
+    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, Result<Held<'static>>>;
 }
 
 impl Daemon for Client {
@@ -129,12 +132,18 @@ impl Daemon for Client {
         Box::pin(async move { self.set_registers(&request).await.map(drop) })
     }
 
-    fn lock_documents(&self) -> Pending<'_, Result<Held<'_>>> {
-        Box::pin(async {
+    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, Result<Held<'static>>> {
+        Box::pin(async move {
             let end = Instant::now() + LOCK_TIMEOUT;
-            let in_turn = timeout_at(end, WRITERS.lock()).await.context(BUSY)?;
+            let in_turn = timeout_at(end, WRITERS.take(scope)).await.context(BUSY)?;
+            let mut locked = LOCKED.lock().await;
+            let file = match locked.upgrade() {
+                Some(file) => file,
+                None => Arc::new(lock_file(end).await?),
+            };
+            *locked = Arc::downgrade(&file);
             // The file is released first.
-            Ok(Box::new((lock_file(end).await?, in_turn)) as Held<'_>)
+            Ok(Box::new((file, in_turn)) as Held<'static>)
         })
     }
 }

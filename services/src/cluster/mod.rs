@@ -15,7 +15,7 @@
 //! | [`recovery`] | the moment after this node's isolation |
 //! | [`singletons`] | which rules for services with one replica are in effect |
 //! | [`ports`] | published ports that several services have |
-//! | [`daemon`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
+//! | [`daemon`], [`locks`], [`writer`], [`report`] | writes to gossipd; findings of `gossipctl status` |
 
 pub(crate) mod completions;
 pub(crate) mod conflicts;
@@ -25,6 +25,7 @@ mod folders;
 mod former;
 pub(crate) mod index;
 mod kept_networks;
+pub(crate) mod locks;
 pub(crate) mod pasts;
 pub(crate) mod ports;
 mod recovery;

@@ -1,4 +1,4 @@
-//! The one writer of a machine. Checks against the tables and the write that follows are one step while it is held.
+//! The right to write on a machine. Checks against the tables and the write that follows are one step while it is held.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -8,7 +8,8 @@ use gossipd::client::ClientError;
 use gossipd::record::{NodeId, Role, Status};
 
 use super::Tables;
-use super::daemon::{Daemon, Held};
+use super::daemon::Daemon;
+use super::locks::Held;
 
 /// How long a write waits until all nodes have it.
 const WAIT: &str = "5s";

@@ -6,7 +6,6 @@ pub(super) mod protocol;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use gossipd::api::watch::{Cause, Change, Values};
@@ -19,12 +18,12 @@ use gossipd::record::network::{EndpointId, EndpointState, NetworkId, PORTS_MAX};
 use gossipd::record::{Availability, NodeId, Role, Status};
 use gossipd_core::reserved::{AgentRequest, GATEWAY, STORAGE_KEY, TASK_LABEL, WORKER};
 use serde_json::json;
-use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{Shape, Shared, TICK, World};
 use crate::cluster::SharedTables;
-use crate::cluster::daemon::{Answer, Daemon, Held};
+use crate::cluster::daemon::{Answer, Daemon};
+use crate::cluster::locks::{Held, Locks, Scope};
 use crate::host::Pending;
 use crate::host::clock::now_unix_ms;
 use crate::model::data::RESTART_GRACE_S_DEFAULT;
@@ -105,7 +104,7 @@ pub(super) struct Gossipd {
     /// The findings of `gossipctl status`, by name.
     pub(super) reports: BTreeMap<String, Finding>,
     /// That of the machine, for the writers of documents.
-    lock: Arc<Mutex<()>>,
+    locks: Locks,
     /// The endpoints that the agent has written, if a story asks for them.
     pub(super) written: Option<Vec<EndpointSpec>>,
     /// All changes, if [`http`] streams them.
@@ -148,7 +147,7 @@ impl Gossipd {
             lease,
             reader,
             reports: BTreeMap::new(),
-            lock: Arc::default(),
+            locks: Locks::default(),
             written: None,
             changes: None,
         };
@@ -574,8 +573,8 @@ impl Daemon for Socket {
         })
     }
 
-    fn lock_documents(&self) -> Pending<'_, anyhow::Result<Held<'_>>> {
-        let lock = Arc::clone(&self.world.lock().machines[self.machine].gossipd.lock);
-        Box::pin(async { Ok(Box::new(lock.lock_owned().await) as Held<'_>) })
+    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, anyhow::Result<Held<'static>>> {
+        let locks = self.world.lock().machines[self.machine].gossipd.locks.clone();
+        Box::pin(async move { Ok(locks.take(scope).await) })
     }
 }

@@ -16,6 +16,7 @@ use crate::cluster::documents::writer_name;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::net::Pool;
 use crate::model::task::State;
+use crate::writes::checks::Submitted;
 
 /// Runs a story with the operators of the first machine and of the last machine. Returns the rule that it has broken, and the trace.
 fn broken_by(story: impl AsyncFnOnce(&Shared, Operator, Operator)) -> Option<String> {
@@ -515,5 +516,21 @@ fn tasks_without_data_of_a_dead_agent_run_elsewhere_and_its_finding_ends_with_it
             assert!(what.contains(&format!("node{dead}")) && remedy.contains("systemctl restart gossipd-services"));
         };
         tokio::join!(world.clone().suffer(dead, Fault::Agent, 60), watch);
+    });
+}
+
+#[test]
+fn of_requests_to_one_manager_at_the_same_time_only_one_gets_a_name_or_a_port() {
+    holds(async |_, first, _| {
+        let create = async |name| {
+            let created = first.api.writes.create(Submitted::new(&spec(name, 1, 0)), None).await;
+            created.err().map(|refused| refused.to_string()).unwrap_or_default()
+        };
+        let refusals =
+            tokio::join!(create("canary1"), create("canary2"), create("canary1"), create("web"), create("web2"));
+        let (one, other, same_name, with_port, same_port) = refusals;
+        assert_eq!([one, other, with_port], ["", "", ""]);
+        assert!(same_name.contains("service canary1 already exists"), "{same_name}");
+        assert!(same_port.contains("already in use by service 'web'"), "{same_port}");
     });
 }

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::{Cause, Refused, twins};
 use crate::cluster::Tables;
+use crate::cluster::locks::Scope;
 use crate::model::document::{Document, Spec as _};
 use crate::model::fields::check_service;
 use crate::model::ids::fnv1a;
@@ -45,6 +46,16 @@ impl Submitted {
             asks_for_address: text(path(body, "EndpointSpec.Mode")) == "vip",
             parameters: BTreeSet::new(),
             listed: None,
+        }
+    }
+
+    /// What its [`creation`] may conflict with. Only ports and mounts are checked against other services.
+    pub(super) fn scope(&self) -> Scope<'_> {
+        let is_empty = |place: &&str| list(path(&self.content, place)).is_empty();
+        if ["EndpointSpec.Ports", "TaskTemplate.ContainerSpec.Mounts"].iter().all(is_empty) {
+            Scope::Service(text(field(&self.content, "Name")))
+        } else {
+            Scope::All
         }
     }
 }

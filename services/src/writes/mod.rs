@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::refusal::{Cause, Refused};
 use crate::cluster::daemon::Daemon;
 use crate::cluster::documents::Documents;
+use crate::cluster::locks::Scope;
 use crate::cluster::writer::Writer;
 use crate::cluster::{SharedTables, Tables};
 use crate::model::document::{Document, Spec, version_index};
@@ -116,7 +117,11 @@ impl Writes {
 
     /// The right to write on this node, which has to be a manager. The tables have all earlier writes through it.
     pub(crate) async fn writer(&self) -> Result<Writer<'_>, Refused> {
-        let held = self.daemon.lock_documents().await?;
+        self.writer_of(Scope::All).await
+    }
+
+    async fn writer_of(&self, scope: Scope<'_>) -> Result<Writer<'_>, Refused> {
+        let held = self.daemon.lock_documents(scope).await?;
         let me = self.manager().await?.id;
         Ok(Writer::new(&*self.daemon, held, me, &self.tables.snapshot()))
     }

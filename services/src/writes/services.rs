@@ -13,6 +13,7 @@ use super::files::Login;
 use super::{Cause, Refused, Writes, check_index, find, minority};
 use crate::cluster::Tables;
 use crate::cluster::documents::{Change, Previous};
+use crate::cluster::locks::Scope;
 use crate::cluster::virtual_addresses;
 use crate::cluster::writer::Writer;
 use crate::host::clock::{new_id, now_unix_ms};
@@ -62,14 +63,14 @@ impl Writes {
     }
 
     /// The right to write a service.
-    async fn service_writer(&self) -> Result<Writer<'_>, Refused> {
-        let writer = self.writer().await?;
+    async fn service_writer(&self, scope: Scope<'_>) -> Result<Writer<'_>, Refused> {
+        let writer = self.writer_of(scope).await?;
         minority::check(&self.tables.snapshot())?;
         Ok(writer)
     }
 
     pub(crate) async fn create(&self, submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
-        let writer = self.service_writer().await?;
+        let writer = self.service_writer(if login.is_some() { Scope::All } else { submitted.scope() }).await?;
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
         let mut free = self.free_addresses(&id, &spec)?.into_iter().peekable();
@@ -116,7 +117,7 @@ impl Writes {
         next: Next,
         login: Option<Login<'_>>,
     ) -> Result<Vec<String>, Refused> {
-        let writer = self.service_writer().await?;
+        let writer = self.service_writer(Scope::All).await?;
         let document = self.service(reference)?;
         check_index(read, document.index)?;
         self.replace(&writer, &document, next, login).await
@@ -124,7 +125,7 @@ impl Writes {
 
     /// Changes the number of tasks, as `docker service scale` does.
     pub(crate) async fn scale(&self, reference: &str, count: u32) -> Result<(), Refused> {
-        let writer = self.service_writer().await?;
+        let writer = self.service_writer(Scope::All).await?;
         let document = self.service(reference)?;
         let mut body = stored::shown(&document.content, |network| self.tables.snapshot().network_id(network));
         let place =
@@ -140,7 +141,7 @@ impl Writes {
 
     /// Brings the previous spec of a service back, as its update has failed. Does nothing if the service has changed since.
     pub(crate) async fn roll_back(&self, failed: &Document) -> Result<(), Refused> {
-        let writer = self.service_writer().await?;
+        let writer = self.service_writer(Scope::All).await?;
         let is_present =
             self.tables.snapshot().services.with_id(&failed.id).is_some_and(|service| service.index == failed.index);
         let Some(previous) = failed.previous.as_ref().filter(|_| is_present) else { return Ok(()) };
@@ -155,11 +156,13 @@ impl Writes {
     }
 
     pub(crate) async fn remove(&self, reference: &str) -> Result<(), Refused> {
-        let writer = self.service_writer().await?;
+        let locked = self.tables.snapshot().services.name(reference);
+        let writer = self.service_writer(locked.as_deref().map_or(Scope::All, Scope::Service)).await?;
         let (name, mut deletions, id) = {
             let all = &self.tables.snapshot().services;
-            let name =
-                all.name(reference).ok_or_else(|| Cause::Missing.refuse(format!("service {reference} not found")))?;
+            // The service may have gone meanwhile, and its name may be the beginning of another id.
+            let name = all.name(reference).filter(|name| locked.as_ref().is_none_or(|locked| locked == name));
+            let name = name.ok_or_else(|| Cause::Missing.refuse(format!("service {reference} not found")))?;
             let (deletions, id) = (all.removal(&name), all.find(&name).map(|document| document.id.clone()));
             (name, deletions, id)
         };

@@ -49,7 +49,7 @@ use super::history;
 use super::member_tasks::address_watch::{AddressConfig, AddressWatch};
 use super::member_tasks::maintenance::{SavedContacts, maintain, save_contacts, save_outages};
 use super::member_tasks::rpc_server::{self, Service};
-use super::membership::{Membership, count_nodes};
+use super::membership::{Membership, REGISTER_LOCKS, count_nodes};
 use super::metrics::{self, Recorder};
 use super::mutex::lock;
 use super::net::addresses::{
@@ -737,7 +737,7 @@ impl Daemon {
         }
         tracing::info!(%addr, advertise = %addresses.advertise, data_path = %addresses.data_path, generation, role = %stored.role, "gossip listens");
         let membership = Arc::new(Membership {
-            register_locks: Default::default(),
+            register_locks: std::iter::repeat_with(Default::default).take(REGISTER_LOCKS).collect(),
             handover_lock: tokio::sync::Mutex::default(),
             trust,
             core,
