@@ -112,7 +112,7 @@ pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failu
     let missing = selection.take_missing(&own);
     let removed = selection.resolve(&client, &own).await?;
     if !super::retire::has_unit_failed() {
-        super::retire::disable(&client, selection.network.as_deref(), &selection.services, &selection.references).await;
+        super::retire::disable(&client, &removed).await;
     }
 
     let mut change = Change::new(&client, EndpointAction::Remove, wait);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gossipd_core::reserved::is_monitored;
 
-use crate::api::{Endpoint, EndpointFilter};
+use crate::api::Endpoint;
 use crate::client::{Client, EndpointAction};
 use crate::record::network::EndpointState;
 
@@ -26,37 +26,13 @@ fn could_be_gone(endpoint: &Endpoint) -> bool {
     endpoint.service.is_some() && is_monitored(&endpoint.labels) && endpoint.state != EndpointState::Disabled
 }
 
-/// Disables this node's endpoints of these services, and those with these references. It ignores errors: the removal reports them.
-pub(super) async fn disable(client: &Client, network: Option<&str>, services: &[String], references: &[String]) {
-    let filter = EndpointFilter {
-        network: network.map(str::to_owned),
-        node: Some("self".to_owned()),
-        ..EndpointFilter::default()
-    };
-    let mut own = client.endpoints(&filter).await.map(|listed| listed.endpoints).unwrap_or_default();
-    own.retain(could_be_gone);
-
-    let mut targets = Vec::new();
-    for endpoint in &own {
-        if endpoint.service.as_ref().is_some_and(|service| services.contains(&service.name)) {
-            targets.push((endpoint.id.to_string(), Some(endpoint.network.to_string())));
-        }
-    }
-    // The daemon resolves each reference as it will for the removal, so an ambiguous one disables nothing.
-    for reference in references {
-        let may_be_meant = |endpoint: &Endpoint| {
-            endpoint.task.as_ref() == Some(reference) || endpoint.id.to_string().starts_with(reference)
-        };
-        if own.iter().any(may_be_meant) {
-            targets.push((reference.clone(), network.map(str::to_owned)));
-        }
-    }
-
+/// Disables these endpoints of this node. It ignores errors: the removal reports them.
+pub(super) async fn disable(client: &Client, endpoints: &[&Endpoint]) {
     let mut changed = BTreeSet::new();
-    for (reference, network) in targets {
-        if let Ok(answer) = client.change_endpoint(&reference, network.as_deref(), EndpointAction::Disable, None).await
-        {
-            changed.extend(answer.endpoints.iter().map(|endpoint| endpoint.network));
+    for endpoint in endpoints.iter().filter(|endpoint| could_be_gone(endpoint)) {
+        let (id, network) = (endpoint.id.to_string(), endpoint.network.to_string());
+        if client.change_endpoint(&id, Some(&network), EndpointAction::Disable, None).await.is_ok() {
+            changed.insert(endpoint.network);
         }
     }
     for network in changed {
