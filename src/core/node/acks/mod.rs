@@ -32,6 +32,7 @@ use super::timer_table::Alarm;
 use crate::record::NodeId;
 use crate::wire::endpoint_delta::{EndpointAck, EndpointRequest, Scope, VersionRef};
 use crate::wire::packet::SpecAck;
+use crate::wire::relayed_ack::Question;
 use crate::wire::rpc::Request;
 use crate::wire::signed_spec::SpecVersion;
 
@@ -77,18 +78,23 @@ struct Wait {
 /// The question of another member about entries that are not on the disk yet.
 #[derive(Debug)]
 struct Owed {
-    /// A later process of the member uses the same nonces.
+    /// The sender of the question. A later process of the member uses the same nonces.
     to: Identity,
     versions: Vec<SpecVersion>,
+    /// The question, if the sender has relayed it.
+    relayed: Option<Question>,
     /// The member has asked again by then, if it still waits.
     until: Instant,
 }
+
+/// The sender of a question and its nonce. For a relayed question, also its asker and its part.
+type OwedKey = (NodeId, u32, Option<(NodeId, u16)>);
 
 /// Open questions by nonce.
 #[derive(Debug, Default)]
 pub(super) struct Acks {
     waits: BTreeMap<u32, Wait>,
-    owed: BTreeMap<(NodeId, u32), Owed>,
+    owed: BTreeMap<OwedKey, Owed>,
     /// The member that has last brought an acknowledgement of another one.
     last_relay: Option<NodeId>,
 }
@@ -282,12 +288,16 @@ impl Acks {
                 if parts.spec.has_stored(parts.core, &versions) {
                     return send_spec_ack(parts.core, to, &SpecAck::Ack { nonce });
                 }
-                self.owed.retain(|_, owed| now.mono < owed.until);
-                if self.owed.len() < OWED_MAX {
-                    self.owed.insert((sender, nonce), Owed { to, versions, until: now.mono + RETRY_MAX });
-                }
+                self.owe(now, (sender, nonce, None), Owed { to, versions, relayed: None, until: now.mono + RETRY_MAX });
             }
             SpecAck::Ack { nonce } => self.acked(parts, members, sender, nonce),
+        }
+    }
+
+    fn owe(&mut self, now: Now, key: OwedKey, owed: Owed) {
+        self.owed.retain(|_, owed| now.mono < owed.until);
+        if self.owed.len() < OWED_MAX {
+            self.owed.insert(key, owed);
         }
     }
 
@@ -298,10 +308,13 @@ impl Acks {
 
     /// The entry in a slot is on the disk: answers the questions that have waited for it.
     pub(super) fn spec_stored(&mut self, core: &mut Context, members: &MemberList, spec: &Spec, slot: u64) {
-        self.owed.retain(|(id, nonce), Owed { to, versions, .. }| {
+        self.owed.retain(|(id, nonce, asker), Owed { to, versions, relayed, .. }| {
             let is_due = versions.iter().any(|version| version.slot == slot) && spec.has_stored(core, versions);
             if is_due && members.identity(*id) == Some(*to) {
-                send_spec_ack(core, *to, &SpecAck::Ack { nonce: *nonce });
+                match asker.zip(relayed.as_ref()) {
+                    Some(((asker, _), question)) => relay::answer(core, members, *id, asker, question),
+                    None => send_spec_ack(core, *to, &SpecAck::Ack { nonce: *nonce }),
+                }
             }
             !is_due
         });

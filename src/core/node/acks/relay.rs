@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt as _;
 
-use super::{AckSubject, Acks, RETRY_MAX};
+use super::{AckSubject, Acks, Owed, RETRY_MAX};
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
 use crate::node::members::member::Identity;
@@ -18,7 +18,6 @@ use crate::node::time::Now;
 use crate::record::{NodeId, Status};
 use crate::wire::evidence::Signature;
 use crate::wire::relayed_ack::{PROTOCOL, Question, RelayedAck, SPECS_MAX, Subject, Ticket};
-use crate::wire::spec_broadcast::SpecHave;
 
 /// If more members are late, the cause is not their links.
 const LATE_MAX: usize = 8;
@@ -55,6 +54,12 @@ fn send(core: &mut Context, members: &MemberList, to: NodeId, message: &RelayedA
     let mut writer = core.writer();
     writer.relayed_ack(message);
     core.send(member.swim.identity, PacketKind::Acks, writer);
+}
+
+/// Acknowledges through the relay that has brought the question.
+pub(super) fn answer(core: &mut Context, members: &MemberList, relay: NodeId, asker: NodeId, question: &Question) {
+    let signature = core.signer.sign_ack(question);
+    send(core, members, relay, &RelayedAck::Answer { asker, ticket: question.ticket, signature });
 }
 
 impl Acks {
@@ -105,7 +110,7 @@ impl Acks {
         }
     }
 
-    /// One step of a relayed question or answer. It causes one datagram at most.
+    /// One step of a relayed question or answer. It causes two datagrams at most: a request for what this node lacks, and the answer.
     pub(in crate::node) fn handle_relayed(
         &mut self,
         parts: &mut Parts<'_>,
@@ -120,13 +125,12 @@ impl Acks {
             }
             RelayedAck::Question { asker, question } => {
                 if has_or_wants(parts, now, sender, &question.subject) {
-                    let signature = parts.core.signer.sign_ack(&question);
-                    send(
-                        parts.core,
-                        members,
-                        sender,
-                        &RelayedAck::Answer { asker, ticket: question.ticket, signature },
-                    );
+                    answer(parts.core, members, sender, asker, &question);
+                } else if let (Subject::Specs(versions), Some(to)) = (&question.subject, members.identity(sender)) {
+                    let Ticket { nonce, part } = question.ticket;
+                    let (versions, until) = (versions.clone(), now.mono + RETRY_MAX);
+                    let owed = Owed { to, versions, relayed: Some(question), until };
+                    self.owe(now, (sender, nonce, Some((asker, part))), owed);
                 }
             }
             RelayedAck::Answer { asker, ticket, signature } => {
@@ -173,13 +177,13 @@ impl Acks {
     }
 }
 
-/// Whether this node can acknowledge. Otherwise it asks the relay for what it lacks, and the asker asks again.
+/// Whether this node can acknowledge. Otherwise it asks the relay for what it lacks. For spec entries it does so at once, as the
+/// tree of their writer may lead over the broken link.
 fn has_or_wants(parts: &mut Parts<'_>, now: Now, relay: NodeId, subject: &Subject) -> bool {
     match subject {
         Subject::Specs(versions) => {
             for version in versions.iter().take(SPECS_MAX) {
-                let have = SpecHave { slot: version.slot, timestamp: version.timestamp, is_large: false, range: None };
-                parts.spec.handle_have(parts.core, now, relay, have);
+                parts.spec.want_now(parts.core, now, relay, version);
             }
             parts.spec.has_stored(parts.core, versions)
         }

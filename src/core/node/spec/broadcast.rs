@@ -279,6 +279,14 @@ impl Spec {
         }
     }
 
+    /// Asks a member for an entry without a delay, if this node lacks it.
+    pub(in crate::node) fn want_now(&mut self, core: &mut Context, now: Now, from: NodeId, wanted: &SpecVersion) {
+        if !self.store.knows(wanted.slot, wanted.timestamp) {
+            self.broadcasts.wants.add(core, now, from, (wanted.slot, wanted.timestamp), false);
+            self.broadcasts.wants.hurry(core, now, wanted.slot);
+        }
+    }
+
     /// Asks for missing entries that are due.
     pub(in crate::node) fn send_want(&mut self, core: &mut Context, members: &MemberList, now: Now) {
         let wants = &mut self.broadcasts.wants;

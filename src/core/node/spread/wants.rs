@@ -125,6 +125,16 @@ impl<K: Ord + Copy, V: Ord + Copy> Wants<K, V> {
         core.timers.set_by(due, self.alarm);
     }
 
+    /// The first request for a missing change is due now.
+    pub(in crate::node) fn hurry(&mut self, core: &mut Context, now: Now, key: K) {
+        if let Some(missing) =
+            self.missing.get_mut(&key).filter(|missing| missing.tries == 0 && missing.asked.is_none())
+        {
+            missing.due = now.mono;
+            core.timers.set_by(now.mono, self.alarm);
+        }
+    }
+
     /// `from` must have this version, although no member has announced it. It is asked once, at `due`.
     pub(in crate::node) fn expect(&mut self, core: &mut Context, due: Instant, from: NodeId, (key, version): (K, V)) {
         if self.missing.len() < MISSING_MAX && self.missing.get(&key).is_none_or(|known| known.version < version) {

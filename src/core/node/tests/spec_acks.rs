@@ -126,3 +126,26 @@ fn relay_cannot_forge_the_acknowledgement_of_another_member() {
         assert_eq!(harness.node.acked_by(nonce).unwrap() == [id(3)], is_valid, "signed by {signer}");
     }
 }
+
+#[test]
+fn early_relayed_question_fetches_the_entry_at_once_and_is_answered_when_the_disk_has_it() {
+    use crate::record::Protocols;
+    use crate::wire::relayed_ack::{PROTOCOL, Question, RelayedAck, Subject as Asked, Ticket};
+
+    let mut harness = Harness::new();
+    let meta = NodeMeta { protocols: Since(Protocols { oldest: 1, latest: PROTOCOL.0 }), ..node_meta(2) };
+    harness.receive(&meta_payload(&signed_meta(2, 9, &meta)));
+    let entry = drain_entry(1);
+    let version = SpecVersion { slot: entry.slot().unwrap(), timestamp: entry.entry().unwrap().timestamp, ca: 0 };
+    let question =
+        Question { ticket: Ticket { nonce: 7, part: 0 }, challenge: 7, subject: Asked::Specs(vec![version]) };
+    let mut writer = Writer::new(1_000);
+    writer.relayed_ack(&RelayedAck::Question { asker: id(3), question });
+
+    assert_eq!(datagram_count(&harness.receive(&writer.finish())), 0);
+    assert_eq!(harness.node.core.timers.due(Alarm::SpecWant), Some(NOW.mono));
+    assert!(harness.node.owes_acks(NOW));
+    let stored = harness.receive_spec(&entry);
+    harness.node.handle_command(NOW, stored);
+    assert_eq!(datagram_count(&drain(&mut harness.node)), 1);
+}
