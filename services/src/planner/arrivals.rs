@@ -55,20 +55,37 @@ impl Nodes {
 pub(crate) struct Stacks {
     /// By the ids of the services.
     seen_ms: BTreeMap<String, u64>,
+    /// The services that make their stacks grow.
+    new: BTreeSet<String>,
     /// The stacks that have got a service within [`STACK_QUIET_MS`]. Their first tasks with volumes wait for further services.
     pub(crate) growing: BTreeSet<String>,
 }
 
 impl Stacks {
-    /// Takes the id and the stack of each service.
-    pub(crate) fn update<'a>(&mut self, clock: &Clock, services: impl Iterator<Item = (&'a String, &'a String)>) {
-        let (mut known, mut growing) = (std::mem::take(&mut self.seen_ms), BTreeSet::new());
-        for (id, stack) in services {
-            let (id, since_ms) = known.remove_entry(id).unwrap_or_else(|| (id.clone(), clock.now_ms()));
-            self.seen_ms.insert(id, since_ms);
-            growing.extend((!clock.has_lasted(since_ms, STACK_QUIET_MS)).then(|| stack.clone()));
+    /// The ids of the services of stacks.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &String> {
+        self.seen_ms.keys()
+    }
+
+    /// Takes the ids of the services that may have changed. `stack_of` returns the stack of a service that exists and has one.
+    pub(crate) fn update<'a>(
+        &mut self,
+        clock: &Clock,
+        mut changed: BTreeSet<String>,
+        stack_of: impl Fn(&str) -> Option<&'a String>,
+    ) {
+        changed.append(&mut self.new);
+        self.growing.clear();
+        for id in changed {
+            let Some(stack) = stack_of(&id) else {
+                self.seen_ms.remove(&id);
+                continue;
+            };
+            if !clock.has_lasted(*self.seen_ms.entry(id.clone()).or_insert(clock.now_ms()), STACK_QUIET_MS) {
+                self.growing.insert(stack.clone());
+                self.new.insert(id);
+            }
         }
-        self.growing = growing;
     }
 }
 

@@ -178,13 +178,11 @@ impl Decisions {
             node.missed_turns = missed.map(|(_, service)| service.clone()).collect();
         }
         self.departures.update(clock, &self.nodes.all, &self.known.arrivals.tasks, tables.settings().silence_ms);
-        if changed.is_general || changed.has_registers || !self.stacks.growing.is_empty() {
-            let services = tables.services.all();
-            self.stacks.update(
-                clock,
-                services.filter_map(|service| Some((&service.id, service.spec.membership.stack.as_ref()?))),
-            );
+        let mut services = changed.services.clone();
+        if changed.is_general {
+            services.extend(tables.services.by_id().map(|service| &service.id).chain(self.stacks.services()).cloned());
         }
+        self.stacks.update(clock, services, |id| tables.services.with_id(id)?.spec.membership.stack.as_ref());
 
         changed.is_general |= self.agenda.set_circumstances(Circumstances {
             standing,
