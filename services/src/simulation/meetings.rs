@@ -5,6 +5,7 @@ use std::time::Duration;
 use gossipd::api::RegisterRequest;
 use gossipd::record::Role;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::engine::{BROKEN_IMAGE, Condition, Program};
@@ -532,5 +533,25 @@ fn of_requests_to_one_manager_at_the_same_time_only_one_gets_a_name_or_a_port() 
         assert_eq!([one, other, with_port], ["", "", ""]);
         assert!(same_name.contains("service canary1 already exists"), "{same_name}");
         assert!(same_port.contains("already in use by service 'web'"), "{same_port}");
+    });
+}
+
+#[test]
+fn creations_at_the_same_time_get_the_last_free_addresses_of_the_pool() {
+    const FREE: usize = 16;
+    holds(async |world, mut first, _| {
+        first.api.writes.vip_pool = "10.211.0.0/23".parse().unwrap();
+        for address in first.api.writes.vip_pool.addresses(0).skip(FREE) {
+            let request = RegisterRequest { value: Some("of a user".to_owned()), ..RegisterRequest::default() };
+            world.lock().machines[0].gossipd.write_register(&format!("vips/{address}"), request).unwrap();
+        }
+        world.calm().await;
+
+        let creations = (0..=FREE).map(|n| {
+            let (writes, spec) = (first.api.writes.clone(), spec(&format!("canary{n}"), 1, 0));
+            async move { writes.create(Submitted::new(&spec), None).await.err() }
+        });
+        let refusals = Vec::from_iter(JoinSet::from_iter(creations).join_all().await.into_iter().flatten());
+        assert!(matches!(&refusals[..], [one] if one.message.contains("all virtual addresses")), "{refusals:?}");
     });
 }

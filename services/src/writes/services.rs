@@ -25,7 +25,7 @@ use crate::model::service::{Mode, ServiceSpec};
 use crate::model::task::State;
 use crate::model::{equality, stored};
 
-/// Virtual addresses that a manager tries for one service. Others may choose the same one at the same time.
+/// Virtual addresses that a manager tries for a service that lacks one. Others may choose the same one at the same time.
 const ADDRESSES_TRIED_MAX: usize = 10;
 
 /// What an update makes of a service.
@@ -73,7 +73,7 @@ impl Writes {
         let writer = self.service_writer(if login.is_some() { Scope::All } else { submitted.scope() }).await?;
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
-        let mut free = self.free_addresses(&id, &spec)?.into_iter().peekable();
+        let mut address = self.free_addresses(&id, &spec)?.first().copied();
         let draft = self.tables.snapshot().services.draft(
             &writer,
             (&spec.name, &id),
@@ -84,7 +84,6 @@ impl Writes {
             self.write_login(&writer, &id, login).await?;
         }
         loop {
-            let address = free.next();
             let write = draft.write(&writer, address.map(|address| virtual_addresses::claim(address, &id)));
             let written = self.finish(&writer, write, |tables| tables.services.with_id(&id).is_some()).await?;
             let Err(error) = written else { break };
@@ -96,7 +95,10 @@ impl Writes {
             match (exists, is_taken) {
                 // Another manager has chosen the same address a moment later. A repair gives this service another address.
                 (true, true) => break,
-                (false, true) if free.peek().is_some() => {}
+                (false, true) => match self.free_addresses(&id, &spec) {
+                    Ok(free) => address = free.first().copied(),
+                    Err(refused) => return self.remove_login(&writer, &id).await.and(Err(refused)),
+                },
                 _ => {
                     // After any other error, gossipd may still carry out the write.
                     if !exists && matches!(error.downcast_ref(), Some(ClientError::Problem(_))) {
