@@ -67,7 +67,7 @@ pub(crate) trait Daemon: std::fmt::Debug + Send + Sync {
 
     /// Waits until no other program of this machine writes documents: two would fill the same pieces. Within this program, it waits only
     /// for writes that may conflict. The lock ends with the value.
-    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, Result<Held<'static>>>;
+    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, Result<Held>>;
 }
 
 impl Daemon for Client {
@@ -132,18 +132,18 @@ impl Daemon for Client {
         Box::pin(async move { self.set_registers(&request).await.map(drop) })
     }
 
-    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, Result<Held<'static>>> {
+    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, Result<Held>> {
         Box::pin(async move {
             let end = Instant::now() + LOCK_TIMEOUT;
-            let in_turn = timeout_at(end, WRITERS.take(scope)).await.context(BUSY)?;
+            let mut held = timeout_at(end, WRITERS.take(scope)).await.context(BUSY)?;
             let mut locked = LOCKED.lock().await;
             let file = match locked.upgrade() {
                 Some(file) => file,
                 None => Arc::new(lock_file(end).await?),
             };
             *locked = Arc::downgrade(&file);
-            // The file is released first.
-            Ok(Box::new((file, in_turn)) as Held<'static>)
+            held.rest.push(Box::new(file));
+            Ok(held)
         })
     }
 }

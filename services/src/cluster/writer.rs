@@ -21,21 +21,21 @@ pub(crate) struct Writer<'a> {
     pub(crate) me: NodeId,
     /// The place of this node among the managers.
     turn: u64,
-    held: Mutex<Option<Held<'a>>>,
+    held: Mutex<Held>,
 }
 
 impl<'a> Writer<'a> {
     /// `held` is from [`Daemon::lock_documents`].
-    pub(crate) fn new(daemon: &'a dyn Daemon, held: Held<'a>, me: NodeId, tables: &Tables) -> Self {
+    pub(crate) fn new(daemon: &'a dyn Daemon, held: Held, me: NodeId, tables: &Tables) -> Self {
         let managers =
             tables.members.iter().filter(|member| member.role == Some(Role::Manager) && member.status != Status::Left);
         let turn = managers.filter(|manager| manager.id < me).count() as u64 % TURNS;
-        Self { daemon, me, turn, held: Mutex::new(Some(held)) }
+        Self { daemon, me, turn, held: Mutex::new(held) }
     }
 
-    /// Lets the next writer begin. The last write of this one is in force on this node.
+    /// Lets the writers of other objects begin. The last write of this one is in force on this node.
     pub(crate) fn release(&self) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.held.lock().unwrap_or_else(PoisonError::into_inner).turn = None;
     }
 
     /// The first version from this one on that no other manager chooses. Tasks tell by its version which spec they run.

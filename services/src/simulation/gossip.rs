@@ -573,7 +573,7 @@ impl Daemon for Socket {
         })
     }
 
-    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, anyhow::Result<Held<'static>>> {
+    fn lock_documents<'a>(&'a self, scope: Scope<'a>) -> Pending<'a, anyhow::Result<Held>> {
         let locks = self.world.lock().machines[self.machine].gossipd.locks.clone();
         Box::pin(async move { Ok(locks.take(scope).await) })
     }

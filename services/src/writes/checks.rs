@@ -52,10 +52,9 @@ impl Submitted {
     /// What its [`creation`] may conflict with. Only ports and mounts are checked against other services.
     pub(super) fn scope(&self) -> Scope<'_> {
         let is_empty = |place: &&str| list(path(&self.content, place)).is_empty();
-        if ["EndpointSpec.Ports", "TaskTemplate.ContainerSpec.Mounts"].iter().all(is_empty) {
-            Scope::Service(text(field(&self.content, "Name")))
-        } else {
-            Scope::All
+        Scope {
+            service: Some(text(field(&self.content, "Name"))),
+            is_independent: ["EndpointSpec.Ports", "TaskTemplate.ContainerSpec.Mounts"].iter().all(is_empty),
         }
     }
 }

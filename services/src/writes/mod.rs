@@ -117,7 +117,7 @@ impl Writes {
 
     /// The right to write on this node, which has to be a manager. The tables have all earlier writes through it.
     pub(crate) async fn writer(&self) -> Result<Writer<'_>, Refused> {
-        self.writer_of(Scope::All).await
+        self.writer_of(Scope::ALL).await
     }
 
     async fn writer_of(&self, scope: Scope<'_>) -> Result<Writer<'_>, Refused> {
@@ -126,7 +126,7 @@ impl Writes {
         Ok(Writer::new(&*self.daemon, held, me, &self.tables.snapshot()))
     }
 
-    /// Runs the last write of a writer, which also waits for the other nodes. The next writer begins as soon as `is_listed` holds, so a
+    /// Runs the last write of a writer, which also waits for the other nodes. The writer of another object begins as soon as `is_listed` holds, so a
     /// slow node delays each request once, and not once for each request before it. Returns when the tables have the write.
     async fn finish(
         &self,

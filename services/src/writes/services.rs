@@ -69,8 +69,16 @@ impl Writes {
         Ok(writer)
     }
 
+    /// The right to change a service, by name or id.
+    async fn update_writer(&self, reference: &str) -> Result<Writer<'_>, Refused> {
+        let name = self.tables.snapshot().services.name(reference);
+        self.service_writer(Scope { service: name.as_deref(), is_independent: false }).await
+    }
+
     pub(crate) async fn create(&self, submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
-        let writer = self.service_writer(if login.is_some() { Scope::All } else { submitted.scope() }).await?;
+        let mut scope = submitted.scope();
+        scope.is_independent &= login.is_none();
+        let writer = self.service_writer(scope).await?;
         let id = Protections::default().mark(&new_id()?);
         let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
         let mut address = self.free_addresses(&id, &spec)?.first().copied();
@@ -119,7 +127,7 @@ impl Writes {
         next: Next,
         login: Option<Login<'_>>,
     ) -> Result<Vec<String>, Refused> {
-        let writer = self.service_writer(Scope::All).await?;
+        let writer = self.update_writer(reference).await?;
         let document = self.service(reference)?;
         check_index(read, document.index)?;
         self.replace(&writer, &document, next, login).await
@@ -127,7 +135,7 @@ impl Writes {
 
     /// Changes the number of tasks, as `docker service scale` does.
     pub(crate) async fn scale(&self, reference: &str, count: u32) -> Result<(), Refused> {
-        let writer = self.service_writer(Scope::All).await?;
+        let writer = self.update_writer(reference).await?;
         let document = self.service(reference)?;
         let mut body = stored::shown(&document.content, |network| self.tables.snapshot().network_id(network));
         let place =
@@ -143,7 +151,7 @@ impl Writes {
 
     /// Brings the previous spec of a service back, as its update has failed. Does nothing if the service has changed since.
     pub(crate) async fn roll_back(&self, failed: &Document) -> Result<(), Refused> {
-        let writer = self.service_writer(Scope::All).await?;
+        let writer = self.update_writer(&failed.id).await?;
         let is_present =
             self.tables.snapshot().services.with_id(&failed.id).is_some_and(|service| service.index == failed.index);
         let Some(previous) = failed.previous.as_ref().filter(|_| is_present) else { return Ok(()) };
@@ -159,7 +167,7 @@ impl Writes {
 
     pub(crate) async fn remove(&self, reference: &str) -> Result<(), Refused> {
         let locked = self.tables.snapshot().services.name(reference);
-        let writer = self.service_writer(locked.as_deref().map_or(Scope::All, Scope::Service)).await?;
+        let writer = self.service_writer(Scope { service: locked.as_deref(), is_independent: true }).await?;
         let (name, mut deletions, id) = {
             let all = &self.tables.snapshot().services;
             // The service may have gone meanwhile, and its name may be the beginning of another id.
