@@ -58,9 +58,11 @@ fn columns(group: &[&Finding]) -> [Vec<String>; 3] {
     for finding in group {
         targets.entry(finding.kind).or_default().push(finding.target.clone());
     }
-    let failures = targets.into_iter().flat_map(|(kind, mut targets)| {
+    let failures = targets.into_iter().enumerate().flat_map(|(index, (kind, mut targets))| {
         targets.sort_by(|one, other| (one.len(), one).cmp(&(other.len(), other)));
-        wrapped(&format!("{}: ", kind_words(kind)), &targets, "")
+        // The cells beside a further kind are often empty, so alone it would look harmless.
+        let or = if index == 0 { "" } else { "or " };
+        wrapped(&format!("{or}{}: ", kind_words(kind)), &targets, "")
     });
 
     let Some(worst) = group.first() else { return Default::default() };
