@@ -275,7 +275,9 @@ fn programs_behind_other_name_servers_resolve_names_and_spread_their_load() {
     }
     // With `serve-expired`, unbound could keep the answer that a name does not exist.
     for (command, status) in [("add db --port 80", "NOERROR"), ("disable db", "NXDOMAIN"), ("enable db", "NOERROR")] {
-        sandbox.sh(&format!("{ctl} endpoint {command}")).ok();
+        let output = sandbox.sh(&format!("{ctl} endpoint {command}"));
+        let warns = output.stderr.contains("no usable endpoint now: db;");
+        assert_eq!((output.code, warns), (0, status == "NXDOMAIN"), "{output:?}");
         wait_for(&format!("{status} from unbound"), || {
             let answer = sandbox.sh("dig @127.0.0.2 db.service.gossip.internal").stdout;
             if answer.contains(status) { Ok(()) } else { Err(answer) }
