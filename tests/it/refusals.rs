@@ -416,7 +416,10 @@ fn init_and_leave_on_a_read_only_disk_fail_with_the_reason() {
     wait_all_ready(&[&node, &worker]);
     make_read_only();
     wait_storage_finding(&node, true);
-    let left = node.ctl(&["leave", "--force"]);
+    // The node cannot store that it stays out, so it does not begin to leave.
+    node.ctl(&["leave", "--force"]).fails(1, &["cannot write", "node.json", "Read-only file system"]);
+    assert!(node.self_info().cluster.is_some());
+    let left = node.ctl(&["leave", "--force", "--rejoin"]);
     left.fails(1, &["this node has left, but a restart would bring it back", "Read-only file system"]);
     make_writable();
 }
