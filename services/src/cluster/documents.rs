@@ -10,8 +10,8 @@
 //! the later head stays, with its whole text.
 //!
 //! # Writes that meet
-//! * A removal deletes the head and then the pieces. If it has deleted a piece of a later head, the document is removed all the same
-//!   ([`Documents::is_lost`]).
+//! * A removal of many pieces needs several writes, and the first one deletes the head. If a further one has deleted a piece of a later
+//!   head, the document is removed all the same ([`Documents::is_lost`]).
 //! * The text of a network whose head has lost stays in its pieces. Readers [merge](Spec::merge) it into the network that has won.
 //!
 //! # Format

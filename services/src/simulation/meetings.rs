@@ -76,7 +76,8 @@ async fn update_meets_scale(world: &Shared, first: Operator, last: Operator) {
     assert_eq!(world.lock().tables(0).services.find("web").unwrap().spec.image, "life:1");
 }
 
-async fn removal_meets_scale(world: &Shared, first: Operator, last: Operator) {
+/// The last machine removes a service, and the first one scales it two seconds later.
+async fn scale_during(world: &Shared, first: &Operator, removal: impl Future<Output = ()>) {
     // The next write of this manager fills the first pieces again.
     for stamp in 1..=3 {
         first.deploy(&spec("web", stamp, 1)).await.unwrap();
@@ -84,9 +85,26 @@ async fn removal_meets_scale(world: &Shared, first: Operator, last: Operator) {
     world.calm().await;
     let scale = async {
         sleep(Duration::from_secs(2)).await;
-        first.scale("web", 2).await
+        first.scale("web", 2).await.unwrap();
     };
-    assert_eq!(world.apart(async { tokio::join!(last.remove("web"), scale) }).await, (Ok(()), Ok(())));
+    world.apart(async { tokio::join!(removal, scale) }).await;
+}
+
+/// A removal needs several writes if it has many pieces, or comes from a manager with 0.10.0.
+async fn removal_in_steps_meets_scale(world: &Shared, first: Operator, _: Operator) {
+    let delete = |name: &str| {
+        world.lock().machines[MACHINES - 1].gossipd.write_register(name, RegisterRequest::default()).unwrap();
+    };
+    let removal = async {
+        let deletions = world.lock().tables(MACHINES - 1).services.removal("web");
+        let (head, pieces) = deletions.split_first().unwrap();
+        delete(&head.name);
+        sleep(Duration::from_secs(5)).await;
+        for piece in pieces {
+            delete(&piece.name);
+        }
+    };
+    scale_during(world, &first, removal).await;
     if world.lock().broken.is_none() {
         assert!(!world.lock().tables(1).services.has_name("web"));
         first.deploy(&spec("web", 4, 1)).await.unwrap();
@@ -104,9 +122,20 @@ fn tasks_of_an_update_that_has_lost_against_a_scale_are_replaced() {
 #[test]
 #[ignore = "long"]
 fn service_whose_removal_meets_a_scale_is_gone_and_its_name_is_free() {
-    holds(removal_meets_scale);
+    holds(removal_in_steps_meets_scale);
     MUTANT.set(Some(Mutant::KeepsLostText));
-    assert!(broken_by(removal_meets_scale).unwrap().starts_with("broken object"));
+    assert!(broken_by(removal_in_steps_meets_scale).unwrap().starts_with("broken object"));
+}
+
+#[test]
+#[ignore = "long"]
+fn scale_after_a_removal_that_it_has_not_seen_keeps_the_whole_service() {
+    holds(async |world, first, last| {
+        scale_during(world, &first, async { last.remove("web").await.unwrap() }).await;
+        for machine in 0..MACHINES {
+            assert_eq!(world.lock().tables(machine).services.find("web").unwrap().spec.image, "life:3");
+        }
+    });
 }
 
 #[test]
