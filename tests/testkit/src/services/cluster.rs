@@ -208,7 +208,7 @@ impl Host {
 
     /// Takes the task out of the mesh, and stops it as soon as that command returns.
     pub fn stop_task(&mut self) {
-        self.ctl(&format!("endpoint disable --force {}", self.task_name()));
+        self.ctl(&format!("endpoint disable --wait {}", self.task_name()));
         self.task = None;
         // The kernel removes its interface only after a while, and that of the next task has the same name.
         let _ = self.namespace.sh("ip link del task0");
