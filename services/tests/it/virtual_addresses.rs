@@ -73,7 +73,7 @@ fn send_over_tcp_and_udp(cluster: &Cluster, engines: &[Engine<'_>], swarm: &Swar
     wait_for_replicas(swarm, "load", "3/3");
     swarm.docker("service update --env-add NAME=v2 web");
     swarm.docker("service scale web=1");
-    swarm.docker("service update --force web");
+    swarm.docker("service update --force --update-order start-first web");
     for engine in engines {
         let id = engine.run("ps -q --filter name=load");
         engine.run(&format!("exec {id} /bin/busybox touch /end"));
