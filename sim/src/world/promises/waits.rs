@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use gossipd::node::{APPLIED_REPORT_TTL, Command, micros};
+use gossipd::node::{APPLIED_REPORT_TTL, Command, ServiceTag, micros};
 use gossipd::record::spec::SpecEntry;
 use gossipd::record::{NodeId, Status, Version};
 use gossipd::wire::endpoint_delta::{Scope, VersionRef};
@@ -123,6 +123,9 @@ impl World {
             .reports
             .insert(host, Report { process: self.host(host).process(), at_us: self.now_us(), revision });
         self.promises.waits.unapplied.retain(|(other, _), _| *other != host);
+        // A proxy of a service that never changes hangs beside the agent. It must hold up no wait.
+        let proxy = revision.map(|_| (ServiceTag::of("unchanged"), 0));
+        self.command(host, Command::AppliedOfServices(proxy.into_iter().collect()));
         self.command(host, Command::Applied(revision));
     }
 
