@@ -125,7 +125,7 @@ fn change_of_services_waits_with_a_new_founder_unless_its_client_hangs_up() {
         let machine = &mut machines[0];
         // The machine founds anew, and most of its seeds are silent.
         fs::write(seeds, "10.130.0.1:1\n10.130.0.1:2\n").unwrap();
-        machine.host.ctl("leave --force");
+        machine.host.ctl("leave --force --rejoin");
         machine.restart_daemon();
         wait_for_manager(machine);
         let create = format!("{} {CREATE}", machine.swarm.command());
