@@ -117,7 +117,7 @@ fn ask_through_nginx(cluster: &Cluster, engines: &[Engine<'_>], swarm: &Swarm<'_
     );
     let [codes, end, log] = ["codes", "end", "log"].map(|name| dir.with_extension(name));
     let ask = format!(
-        "while [ ! -e {} ]; do curl -s -m 10 -w '%{{http_code}}\\n' -o /dev/null http://{}:8088; done > {}",
+        "while [ ! -e {} ]; do curl -s -m 10 -w '%{{http_code}}%{{errormsg}}\\n' -o /dev/null http://{}:8088; done > {}",
         end.display(),
         hosts::v4(2),
         codes.display()
