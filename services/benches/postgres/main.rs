@@ -185,9 +185,14 @@ fn create_service(machines: &[Machine<'_>], place: Place, data: &Path) {
     run(USER, "/bin/sh -c 'echo host all all 0.0.0.0/0 trust >>/data/pg_hba.conf'");
     // The signal of the official image: the server ends its connections.
     let options = format!("--user {USER} --stop-signal INT --restart-window 1ms --publish {PORT}:5432");
-    let constraint = if place == Place::Bound { "--constraint node.hostname==swarm2" } else { "" };
+    let placement = match place {
+        Place::Bound => "--constraint node.hostname==swarm2",
+        // The agents would know a file server by its file system. This folder is on a disk.
+        Place::Folder => "--label gossipd.volumes=shared",
+        Place::Volume | Place::Moving => "",
+    };
     let server = format!("base {PROGRAMS}/postgres -D /data -k /tmp -c listen_addresses=*");
-    machines[0].swarm.docker(&format!("service create --detach --name pg {options} {constraint} {mounts} {server}"));
+    machines[0].swarm.docker(&format!("service create --detach --name pg {options} {placement} {mounts} {server}"));
 }
 
 /// Something that happens, with the number of its repetition, and the host and the container of the server.
