@@ -6,7 +6,7 @@
 //! without a pause, and keep their connections as long as they can. Prints the figures of `docs/benchmarks.md`:
 //!
 //! ```console
-//! # cargo test --workspace --bench postgres [-- moves]
+//! # cargo test --workspace --bench postgres [-- volume | shared | bound | moves]
 //! # cargo test --workspace --bench postgres -- matrix [EVENT...]
 //! ```
 //!
@@ -343,14 +343,17 @@ fn main() {
     for machine in &machines {
         machine.engine.run(&format!("import {archive} base"));
     }
-    for place in [
-        ("on a named volume", Place::Volume),
-        ("on a folder that all nodes share", Place::Folder),
-        ("bound to its node", Place::Bound),
-        ("on a volume that moves", Place::Moving),
-    ] {
-        if place.1 == Place::Moving || !words.iter().any(|word| word == "moves") {
-            run(dir.path(), place, &Client::outside(&cluster.client), &mut machines);
+    let places = [
+        ("volume", "on a named volume", Place::Volume),
+        ("shared", "on a folder that all nodes share", Place::Folder),
+        ("bound", "bound to its node", Place::Bound),
+        ("moves", "on a volume that moves", Place::Moving),
+    ];
+    let is_asked = |key: &str| words.iter().any(|word| word == key);
+    let runs_all = !places.iter().any(|(key, ..)| is_asked(key));
+    for (key, name, place) in places {
+        if runs_all || is_asked(key) {
+            run(dir.path(), (name, place), &Client::outside(&cluster.client), &mut machines);
         }
     }
 }
