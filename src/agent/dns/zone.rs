@@ -472,7 +472,8 @@ mod tests {
     fn query(name: &str, kind: QTYPE, udp_bytes: Option<u16>) -> Vec<u8> {
         let mut packet = Packet::new_query(9);
         packet.questions.push(Question::new(Name::new(name).unwrap(), kind, QCLASS::CLASS(CLASS::IN), false));
-        *packet.opt_mut() = udp_bytes.map(|bytes| OPT { opt_codes: Vec::new(), udp_packet_size: bytes, version: 0 });
+        *packet.opt_mut() =
+            udp_bytes.map(|bytes| OPT { opt_codes: Vec::new(), udp_packet_size: bytes, version: 0, flags: 0 });
         packet.build_bytes_vec().unwrap()
     }
 

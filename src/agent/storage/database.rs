@@ -306,7 +306,7 @@ impl Database {
             let mut out = Vec::new();
             for entry in histories.iter()? {
                 let (key, versions) = entry?;
-                let history = versions.value().chunks_exact(16).filter_map(read_version).collect();
+                let history = versions.value().as_chunks().0.iter().filter_map(read_version).collect();
                 let mut records = Vec::new();
                 for record in all_records.range((key.value(), [0; 16])..=(key.value(), [u8::MAX; 16]))? {
                     let (key, body) = record?;
@@ -361,7 +361,7 @@ fn open_database(path: &Path) -> Result<redb::Database, redb::Error> {
     file.set_permissions(Permissions::from_mode(0o600))?;
     let mut builder = redb::Database::builder();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-    Ok(builder.create_with_backend(FileBackend::new(file)?)?)
+    Ok(builder.create_with_backend(FileBackend::new(file))?)
 }
 
 const fn scope_key(scope: Scope) -> ScopeKey {
@@ -378,7 +378,7 @@ const fn scope_of(key: ScopeKey) -> Scope {
     }
 }
 
-fn read_version(bytes: &[u8]) -> Option<Version> {
+fn read_version(bytes: &[u8; 16]) -> Option<Version> {
     let (generation, seq) = bytes.split_first_chunk()?;
     Some(Version { generation: u64::from_be_bytes(*generation), seq: u64::from_be_bytes(*seq.first_chunk()?) })
 }
