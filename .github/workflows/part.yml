@@ -13,8 +13,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      # The lints of clippy change with its version.
-      image: rust:1.95-bookworm
+      # The version that the README names. The lints of clippy change with it.
+      image: rust:1.100-bookworm
       # The tests make network namespaces, and run Docker Engines in them. They mount overlays, whose upper layer in /tmp cannot be
       # on the container's own overlay. The first process collects ended containers.
       options: --privileged --init --volume /tmp

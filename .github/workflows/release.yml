@@ -5,6 +5,9 @@ on:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  # The version that the README names.
+  RUSTUP_TOOLCHAIN: "1.100"
 defaults:
   run:
     shell: bash -el {0}
@@ -29,6 +32,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-file: deploy/release/tools.yml
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu,wasm32-unknown-unknown
       - run: cargo deny --locked check advisories
       - run: cargo install --locked cargo-deb@3.8.0
       - run: PATH=$PATH:$HOME/.cargo/bin deploy/release/github.sh build "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME" out
@@ -83,6 +87,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           environment-file: deploy/release/tools.yml
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu,wasm32-unknown-unknown
       - run: cargo install --locked cargo-deb@3.8.0
       - run: gpg --batch --import <<<"$SIGNING_KEY"
         env:

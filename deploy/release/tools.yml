@@ -1,11 +1,8 @@
-# The tools of a release, beside those of Debian and cargo-deb. Rust is the oldest version that the README names.
+# The tools of a release, beside Rust, cargo-deb and those of Debian.
 #   micromamba create -y -f deploy/release/tools.yml && micromamba activate gossipd-release
 name: gossipd-release
 channels: [conda-forge]
 dependencies:
-  - rust=1.90
-  - rust-std-aarch64-unknown-linux-gnu=1.90
-  - rust-std-wasm32-unknown-unknown=1.90
-  - zig=0.14
+  - zig=0.15
   - mdbook=0.5
   - cargo-deny=0.19
