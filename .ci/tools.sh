@@ -63,14 +63,14 @@ expose() {
 }
 
 install_node() {
-  from_conda nodejs=20
+  from_conda nodejs=26
   expose node npm
 }
 
 install_linters() {
   step "tools: linters"
   from_debian shellcheck python3 procps
-  from_conda mdbook=0.5 cargo-deny=0.19 actionlint ruff=0.16 mypy=1
+  from_conda mdbook=0.5 cargo-deny=0.19 actionlint ruff=0.16 mypy=2
   expose mdbook cargo-deny actionlint ruff mypy
   install_node
   npm install --prefix .ci/lint --no-package-lock --no-audit --no-fund --silent
@@ -129,17 +129,9 @@ install_browser() {
   install_node
 }
 
-# The version that the README names, with the target of the playground.
-install_oldest_rust() {
-  step "tools: the oldest Rust"
-  local version
-  version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-  from_conda "rust=$version" "rust-std-wasm32-unknown-unknown=$version"
-  oldest_rust=$conda
-}
-
-with_oldest_rust() {
-  PATH=$oldest_rust:$PATH CARGO_TARGET_DIR=$target/oldest "$@"
+install_webassembly() {
+  step "tools: Rust's library for WebAssembly"
+  rustup target add wasm32-unknown-unknown
 }
 
 install_cargo_fuzz() {
