@@ -81,8 +81,8 @@ impl Membership {
         let Addresses { listen, advertise, data_path } = self.addresses();
         let needed = [
             Some(listen.ip()).filter(|ip| !ip.is_unspecified()),
-            Some(advertise.ip()).filter(|_| self.must_have_address),
-            Some(data_path).filter(|_| self.must_have_data_path),
+            self.must_have_address.then_some(advertise.ip()),
+            self.must_have_data_path.then_some(data_path),
         ];
         let needed: BTreeSet<_> = needed.into_iter().flatten().collect();
         needed.into_iter().filter_map(address_problem).collect()

@@ -94,7 +94,7 @@ impl World {
     /// Passes bytes to the uplink of a host. Returns when they have left, if there are costs.
     pub(super) fn transmit(&mut self, host: HostId, bytes: u64) -> Option<u64> {
         let (Costs { megabits_per_s }, now_us) = (self.costs?, self.now_us());
-        Some(self.host_mut(host).transmit(now_us, bytes, bytes * 8_000 / megabits_per_s.get()))
+        Some(self.host_mut(host).transmit(now_us, bytes, bytes * 8_000 / megabits_per_s))
     }
 
     /// Returns when a segment has left its sender.

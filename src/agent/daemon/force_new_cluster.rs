@@ -175,7 +175,7 @@ async fn way_back(trust: &Trust, addr: SocketAddr, name: &str) -> Option<(Role, 
         }
         Err(StreamError::UnknownCa | StreamError::Certificate(_)) => {
             let found = Refused::at(addr, trust.stored().cluster_id, trust.me).await?;
-            let manager = Some(name).filter(|_| found.peer.role == Role::Manager);
+            let manager = (found.peer.role == Role::Manager).then_some(name);
             let way = rejoin_here(trust.role(), manager, found.is_removal);
             let why = match (found.peer.role, trust.why_refused(&found)) {
                 (Role::Manager, Cause::Ca(Side::There)) => {

@@ -37,7 +37,7 @@ const RESTARTS_PAUSE: Duration = Duration::from_millis(200);
 /// An unchanged member list is stored so often within the shortest retention. After a crash, its date tells how long ago the members were alive.
 const SAVES_PER_RETENTION: u32 = 8;
 /// Managers exchange secrets every so many runs, even without a change.
-const MANAGER_SYNC_EVERY: u32 = 6;
+const MANAGER_SYNC_EVERY: u64 = 6;
 
 /// Runs the jobs until `stop` becomes true or its sender is dropped.
 pub(in crate::agent) async fn maintain(
@@ -72,7 +72,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
     }
     move_attachments(trust, core).await;
     let retention = core.query(Node::shortest_retention).await.unwrap_or(Duration::MAX);
-    for run in 0_u32.. {
+    for run in 0..=u64::MAX {
         let changed = async {
             match core.wait(|progress| triggers(progress) > changes).await {
                 Ok(_) => sleep(SETTLE_TIME).await,
