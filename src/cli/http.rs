@@ -1,7 +1,6 @@
 //! The HTTP server of `gossipctl ui` and `gossipctl consul`.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::error::Error;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +54,7 @@ pub async fn serve<B, F>(
     let (slots, idle) = (Arc::new(Semaphore::new(connections_max)), Arc::new(Idle::default()));
     let idle_max = Some(idle_max).filter(|limit| *limit != Duration::MAX);
     let make_room = || idle_max.is_none().then(|| idle.end_oldest());
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         let Ok((stream, _)) = listener.accept().await else {
             // No descriptors are left.
             make_room();
@@ -100,7 +99,7 @@ async fn serve_connection<B, F>(
         async move {
             let response = response.await;
             idle.lock().insert(number, (Instant::now(), end));
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
 

@@ -2,7 +2,6 @@
 //!
 //! The engine signals all containers at once, so without the announcement other nodes send requests to tasks that have already exited.
 
-use std::convert::Infallible;
 use std::fs::canonicalize;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ const SYSTEM_SOCKET: &str = "/var/run/docker.sock";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Passes each announcement on to the runner, if the tasks will stop with the engine.
-pub(super) async fn follow(mut announcements: Signal, docker: &Docker, local: &Local) -> Infallible {
+pub(super) async fn follow(mut announcements: Signal, docker: &Docker, local: &Local) -> ! {
     while announcements.recv().await.is_some() {
         match check_that_tasks_stop(docker).await {
             Ok(()) => {

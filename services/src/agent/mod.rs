@@ -4,7 +4,6 @@ mod engine_stop;
 pub(crate) mod shutdown;
 mod watchdog;
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -64,8 +63,8 @@ async fn connect(socket: &Path, docker: &Docker, tasks: Option<&TaskSocket>, fen
     };
     tokio::select! {
         client = answers => Ok(client),
-        never = forward => match never {},
-        never = fence.guard_without_daemon() => match never {},
+        never = forward => never,
+        never = fence.guard_without_daemon() => never,
     }
 }
 
@@ -163,7 +162,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     // All parts go on meanwhile. The mesh ends first, after its present pass.
     let until_end = async {
         let _ = end.send(shutdown::wait(&client, &tables).await);
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
     let names = (client.clone(), tables.clone(), api.local.clone());
     let access =
@@ -172,19 +171,19 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         ended = tables.follow(&client) => ended,
         done = mesh => done,
         done = on_own_thread("dns", || async { match dns::serve(names.0, names.1, names.2).await {} }) => done,
-        never = runner::run(access, &state_dir) => match never {},
-        never = fence.guard(&client, &tables, &api.local) => match never {},
-        never = hidden_names::keep_hidden(&client, &docker, &tables) => match never {},
-        never = watcher::follow(&docker) => match never {},
-        never = engine_stop::follow(engine_stops, &docker, &api.local) => match never {},
-        never = until_end => match never {},
-        never = events::record(api.clone()) => match never {},
-        never = api.attached.keep_endpoints(pools) => match never {},
-        never = api.writes.keep_objects_whole() => match never {},
-        never = conflicts::report(&client, &tables) => match never {},
-        never = slots::report(&client, &tables) => match never {},
-        never = api.blobs.keep_sealed(&client) => match never {},
-        never = keepers => match never {},
+        never = runner::run(access, &state_dir) => never,
+        never = fence.guard(&client, &tables, &api.local) => never,
+        never = hidden_names::keep_hidden(&client, &docker, &tables) => never,
+        never = watcher::follow(&docker) => never,
+        never = engine_stop::follow(engine_stops, &docker, &api.local) => never,
+        never = until_end => never,
+        never = events::record(api.clone()) => never,
+        never = api.attached.keep_endpoints(pools) => never,
+        never = api.writes.keep_objects_whole() => never,
+        never = conflicts::report(&client, &tables) => never,
+        never = slots::report(&client, &tables) => never,
+        never = api.blobs.keep_sealed(&client) => never,
+        never = keepers => never,
         done = exchange => done,
         done = served => done,
         done = readonly => done,

@@ -11,7 +11,6 @@ mod local_names;
 mod namespace;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -208,7 +207,7 @@ impl OwnAttached {
     }
 
     /// Keeps the endpoints of all containers until the program ends. `pools`: the addresses of tasks and of services.
-    pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> Infallible {
+    pub(crate) async fn keep_endpoints(&self, pools: [Pool; 2]) -> ! {
         let last = Pass::default();
         let (found, error) = (last.found.subscribe(), last.namespace_error.clone());
         tokio::select! {
@@ -217,7 +216,7 @@ impl OwnAttached {
         }
     }
 
-    async fn follow_containers(&self, mut last: Pass) -> Infallible {
+    async fn follow_containers(&self, mut last: Pass) -> ! {
         let mut last_error = LastError::default();
         let (mut report, mut failed_since) = (Reporter::new(&[Kind::Attached]), None);
         loop {
@@ -283,7 +282,7 @@ impl OwnAttached {
         pools: [Pool; 2],
         mut found: watch::Receiver<Vec<Running>>,
         error: watch::Sender<Option<Error>>,
-    ) -> Infallible {
+    ) -> ! {
         let mut name_servers = namespace::NameServers::default();
         loop {
             // The sender lives as long as this loop.

@@ -4,7 +4,6 @@
 //! The module asks the agents what they have, because the endpoint with a node's needs comes too late for a manager that was promoted a moment ago.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -179,7 +178,7 @@ fn problems(lost: &Inventory, lacking: &Inventory, others: &[String]) -> Vec<Pro
 }
 
 /// On a manager, reports blobs that are lost, and managers that lack some, until the program ends.
-pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) -> Infallible {
+pub(crate) async fn watch(client: Client, tables: SharedTables, blobs: Blobs) -> ! {
     let mut changes = tables.changes();
     let (mut own, mut others, mut checked) = (Since(BTreeMap::new()), Since(BTreeMap::new()), BTreeSet::new());
     let (mut reporter, mut logged) = (Reporter::new(&[DataLost, DataLacking, DataOfOthers]), Inventory::new());

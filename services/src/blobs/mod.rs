@@ -15,7 +15,6 @@ pub(crate) mod keepers;
 mod key;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -76,7 +75,7 @@ impl Reference {
     /// The reference that a document has; none: it has the data itself.
     pub(crate) fn parse(data: &str) -> Option<Self> {
         let (hash, bytes) = data.strip_prefix("sha256:")?.split_once(':')?;
-        Some(Self { hash: hash.to_owned(), bytes: bytes.parse().ok()? }).filter(|_| is_hash(hash))
+        is_hash(hash).then_some(Self { hash: hash.to_owned(), bytes: bytes.parse().ok()? })
     }
 }
 
@@ -235,7 +234,7 @@ impl Blobs {
     }
 
     /// Does that each second, until the future is dropped.
-    pub(crate) async fn keep_sealed(&self, client: &Client) -> Infallible {
+    pub(crate) async fn keep_sealed(&self, client: &Client) -> ! {
         let (mut last_error, mut report) = (LastError::default(), Reporter::new(&[problem::Kind::Autolock]));
         loop {
             let done = self.follow_lock(client).await;

@@ -19,7 +19,6 @@ mod forward;
 pub(crate) mod inside;
 mod names;
 
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -111,7 +110,7 @@ impl Sockets {
 }
 
 /// Serves the containers of this node until the program ends.
-pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) -> Infallible {
+pub(crate) async fn serve(client: Client, tables: SharedTables, local: Local) -> ! {
     let mut changes = tables.changes();
     // Until then, the names are not known. Queries wait in the sockets of the last process, or the other servers of the containers answer.
     while gateway(&tables.snapshot()).is_none() && changes.changed().await.is_ok() {}

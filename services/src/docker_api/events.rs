@@ -6,7 +6,6 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -180,7 +179,7 @@ impl Events {
 }
 
 /// Keeps the events of the cluster until the program ends.
-pub(crate) async fn record(api: Api) -> Infallible {
+pub(crate) async fn record(api: Api) -> ! {
     let mut changes = api.tables.changes();
     let mut known = None;
     let mut read = Stamp::default();

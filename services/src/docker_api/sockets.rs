@@ -9,7 +9,6 @@
 //!
 //! The read-only socket has the group and the mode of gossipd's socket: it shows what a user with read access sees there.
 
-use std::convert::Infallible;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::fd::AsFd as _;
@@ -131,7 +130,7 @@ impl TaskSocket {
 
 impl TaskSocket {
     /// Passes all connections on to the engine.
-    pub(crate) async fn forward_all(&self, docker: &Docker) -> Infallible {
+    pub(crate) async fn forward_all(&self, docker: &Docker) -> ! {
         let places = Places::of_socket();
         loop {
             let mut place = places.connection().await;

@@ -1,7 +1,6 @@
 //! The one reader of the engine's events. It only tells that something has happened, which volumes were removed, and which tasks have ended: each part then asks the engine for the present state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -117,7 +116,7 @@ async fn tell_when_listed(docker: Docker, event: Event) {
 }
 
 /// Reads the events until the program ends.
-pub(crate) async fn follow(docker: &Docker) -> Infallible {
+pub(crate) async fn follow(docker: &Docker) -> ! {
     let open = async || -> Result<_> {
         let mut stream = docker.open("GET", &format!("/events?filters={}", escape(FILTERS)), "", &[]).await?;
         read_status(&mut stream).await?;

@@ -1,6 +1,5 @@
 //! Findings that all nodes report: about writes that have met, and agents that do not answer.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use gossipd::api::Member;
@@ -19,7 +18,7 @@ use crate::model::problem::{Kind, Problem};
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Reports what two looks in a row have found, until the future is dropped: the registers of one write arrive one by one.
-pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infallible {
+pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> ! {
     let (mut reporter, mut found) = (Reporter::new(&[Kind::Conflicts]), Vec::new());
     loop {
         sleep(INTERVAL).await;

@@ -1,7 +1,6 @@
 //! Findings about slots that get no task.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ const NAMES_MAX: usize = 5;
 type Trouble = (String, Duration, Problem);
 
 /// Reports the problems that last, until the future is dropped.
-pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> Infallible {
+pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> ! {
     let (mut reporter, mut since, mut changes) = (Reporter::new(&[Kind::Slots]), BTreeMap::new(), tables.changes());
     let mut untroubled = Stamp::default();
     loop {

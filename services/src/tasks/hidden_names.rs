@@ -8,7 +8,6 @@
 //! A Docker network for each overlay network was rejected as the alternative.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -65,7 +64,7 @@ impl Failures {
 }
 
 /// Runs until the future is dropped.
-pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &SharedTables) -> Infallible {
+pub(crate) async fn keep_hidden(daemon: &dyn Daemon, docker: &Docker, tables: &SharedTables) -> ! {
     let mut changes = tables.changes();
     let mut known = BTreeMap::new();
     let mut failures = Failures::default();

@@ -6,7 +6,6 @@
 //! Each manager deletes the pieces that its own writes have left behind. One manager does so for nodes that are no managers any more.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use gossipd::api::Member;
@@ -73,7 +72,7 @@ async fn remove_lost<T: Spec>(documents: &Documents<T>, writer: &Writer<'_>) -> 
 
 impl Writes {
     /// Runs until the future is dropped.
-    pub(crate) async fn keep_objects_whole(&self) -> Infallible {
+    pub(crate) async fn keep_objects_whole(&self) -> ! {
         let (mut passes, mut last_error) = (BTreeMap::<String, u32>::new(), LastError::default());
         loop {
             sleep(INTERVAL).await;

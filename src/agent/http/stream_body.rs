@@ -45,7 +45,7 @@ struct Lines<S>(Option<Next<S>>);
 
 impl<S: Source> HttpBody for Lines<S> {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,

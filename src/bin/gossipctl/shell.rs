@@ -4,7 +4,6 @@
 //! where Ctrl-C does not reach it and a prompt for a password stops it. There it stays in the group of gossipctl, and its
 //! descendants are killed one by one.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::future::pending;
 use std::io;
@@ -46,11 +45,11 @@ pub(crate) async fn run_with_input(
         if let Some((mut stdin, input)) = stdin.zip(input) {
             let _ = stdin.write_all(input).await;
         }
-        pending::<Infallible>().await
+        pending::<!>().await
     };
     let ended = tokio::select! {
         ended = timeout(limit, shell.child.wait()) => ended.ok().transpose()?,
-        never = feed => match never {},
+        never = feed => never,
     };
     if let Some(id) = shell.id()
         && !has_group

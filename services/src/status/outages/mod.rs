@@ -26,7 +26,6 @@ mod service;
 mod slot;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -124,7 +123,7 @@ impl Judge {
     }
 
     /// Keeps the verdicts up to date until the future is dropped.
-    pub(crate) async fn follow(self, tables: SharedTables) -> Infallible {
+    pub(crate) async fn follow(self, tables: SharedTables) -> ! {
         let (begun, mut changes) = (Instant::now(), tables.changes());
         loop {
             let is_changed = changes.borrow_and_update().has_changed();

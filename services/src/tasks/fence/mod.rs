@@ -12,7 +12,6 @@ mod contact;
 mod writers;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +83,7 @@ impl Fence {
     }
 
     /// Guards the writers until the agent has connected to gossipd.
-    pub(crate) async fn guard_without_daemon(&mut self) -> Infallible {
+    pub(crate) async fn guard_without_daemon(&mut self) -> ! {
         loop {
             self.act(&Sight::None);
             sleep(INTERVAL).await;
@@ -92,7 +91,7 @@ impl Fence {
     }
 
     /// Guards the writers until the future is dropped.
-    pub(crate) async fn guard(mut self, daemon: &dyn Daemon, tables: &SharedTables, local: &Local) -> Infallible {
+    pub(crate) async fn guard(mut self, daemon: &dyn Daemon, tables: &SharedTables, local: &Local) -> ! {
         local.set_fenced(self.fenced());
         let mut changes = tables.changes();
         loop {

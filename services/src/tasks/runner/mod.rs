@@ -36,7 +36,6 @@
 //! # Tasks with data, and singletons
 //! Such a task ([`OwnTasks::holds_slot`]) is live until its container is known to have ended: a live task holds its slot on all nodes.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -132,7 +131,7 @@ struct Runner {
 }
 
 /// Runs the tasks of this node until the future is dropped. `state_dir`: where the agent stores what it has heard.
-pub(crate) async fn run(access: Access, state_dir: &Path) -> Infallible {
+pub(crate) async fn run(access: Access, state_dir: &Path) -> ! {
     let engine = Arc::clone(&access.engine);
     let mut changes = access.tables.changes();
     let mut holds = access.local.holds.changes();

@@ -1,6 +1,5 @@
 //! Tells the daemon up to which revision the file and its command are done, so that `endpoint disable` and `node drain` wait for them.
 
-use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{self, Path};
 use std::time::Duration;
@@ -52,7 +51,7 @@ impl<'a> Confirmation<'a> {
     }
 
     /// Reports each value of `applied`.
-    pub(super) async fn follow(&self, applied: &watch::Sender<u64>) -> Infallible {
+    pub(super) async fn follow(&self, applied: &watch::Sender<u64>) -> ! {
         let mut applied = applied.subscribe();
         loop {
             let revision = *applied.borrow_and_update();

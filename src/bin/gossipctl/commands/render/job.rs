@@ -6,7 +6,6 @@
 //!
 //! A failed write, as on a full disk, is retried and reported in the same way.
 
-use std::convert::Infallible;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -212,7 +211,7 @@ impl Job {
         tokio::select! {
             biased;
             ended = exec.run() => ended?,
-            never = report_slowness(client, &path, &mut self.is_reported) => match never {},
+            never = report_slowness(client, &path, &mut self.is_reported) => never,
         }
         if let Some(lost) = &mut self.lost_reload {
             lost.ran(began, Instant::now());
@@ -275,7 +274,7 @@ pub(super) fn report_name(path: &str) -> String {
 }
 
 /// Warns each minute that the command of a file still runs.
-async fn report_slowness(client: &Client, path: &str, is_reported: &mut bool) -> Infallible {
+async fn report_slowness(client: &Client, path: &str, is_reported: &mut bool) -> ! {
     let mut time = Duration::ZERO;
     loop {
         sleep(USUAL).await;

@@ -243,9 +243,15 @@ async fn render(socket: &Path, args: RenderArgs) -> Result<Outcome, Failure> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let is_applied = shown.context.is_some() && job.retry().is_none();
     let applied = watch::Sender::new(if is_applied { cluster.networks.revision() } else { 0 });
+    let confirm = async {
+        match &confirmation {
+            Some(confirmation) => confirmation.follow(&applied).await,
+            None => std::future::pending::<!>().await,
+        }
+    };
     let done = tokio::select! {
         done = follow(&client, cluster, &template, &service, (job, shown), &applied) => done.map(|()| Outcome::default()),
-        Some(never) = async { Some(confirmation.as_ref()?.follow(&applied).await) } => match never {},
+        never = confirm => never,
         _ = terminate.recv() => Ok(Outcome::default()),
         _ = interrupt.recv() => Ok(Outcome::default()),
     };
