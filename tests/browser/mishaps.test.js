@@ -123,6 +123,35 @@ story("the page of gossipd dev keeps the history of its node when an earlier nod
   await events.getByText("Gap on node1: gossipd did not run").waitFor();
 });
 
+story("the page of gossipd dev reads the history of its next node at once, also after a slow answer", 2, async ({ act, recorded, openTab, devUrl }) => {
+  await recorded("history", "begins", "node2");
+  const page = await openTab(devUrl);
+  await new Promise(done => page.route("**/v1/history?*", async route => {
+    await sleep(3000);
+    done(await route.continue());
+  }, { times: 1 }));
+  await page.waitForResponse("**/v1/members");
+
+  const read = page.waitForRequest(request => request.url().includes("/v1/history") && request.headers()["gossipd-node"] === "node2");
+  await act("node1", "kill");
+  await page.locator("#observer").getByText("on node2").waitFor();
+  let rounds = 0;
+  page.on("request", request => { if (request.url().endsWith("/v1/members")) rounds += 1; });
+  await read;
+  assert.ok(rounds <= 2, `after ${rounds} rounds`);
+  await page.locator("#events").getByText("node1 is down").waitFor();
+});
+
+story("a drain shows no endpoint in which gossipd keeps its record of maintenance", 2, async ({ ctl, openTab }) => {
+  for (const node of ["node1", "node2"]) await addWeb(ctl, node);
+  const page = await openTab();
+  await page.getByRole("link", { name: "Events", exact: true }).click();
+  await ctl("node1", "node", "drain", "node2");
+  await ctl("node1", "node", "activate", "node2");
+  await page.locator("#events").getByText("node2 is active").waitFor();
+  assert.doesNotMatch(await page.locator("#events").innerText(), /gossipd-(turn|maintenance)/);
+});
+
 story("a double-click on Pause changes one node, although the rows move", 3, async ({ openTab, availabilities }) => {
   const page = await openTab();
   await page.getByText("sees no problem").waitFor();

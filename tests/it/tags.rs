@@ -63,6 +63,17 @@ fn tag_on_a_node_that_is_down_stays_down_across_a_restart_of_the_observer() {
 }
 
 #[test]
+fn failed_tag_is_not_judged_yet_after_a_restart_of_the_observer() {
+    let (mut nodes, servers) = database();
+    servers[0].set_status(503);
+    wait_for_primary(&nodes[0], Some(RegisteredState::Suspect));
+    nodes[0].terminate_and_restart();
+    wait_for_primary(&nodes[0], Some(RegisteredState::Starting));
+    let status = nodes[0].ctl(&["status", "--services"]);
+    assert!(status.code == 10 && status.stdout.contains("1 not judged yet"), "{}", status.stdout);
+}
+
+#[test]
 fn tag_that_is_drained_disabled_or_removed_is_not_down_beside_a_failing_standby() {
     let (nodes, _servers) = database();
     assert_eq!(nodes[0].ctl(&["node", "drain", "b"]).code, 0);
