@@ -77,15 +77,16 @@ fn add_registered(report: &mut ServicesStatus, services: &mut Services, node: &N
             continue;
         }
         let state = tally.state();
-        match state {
-            RegisteredState::Down => report.rows.push(row(services, node, now, service, &tally)),
-            RegisteredState::Starting => report.not_judged += usize::from(tally.not_judged > 0),
-            _ => {}
+        let of_tags = tags.remove(service).unwrap_or_default();
+        if state == RegisteredState::Down {
+            report.rows.push(row(services, node, now, service, &tally));
+        } else if tally.is_not_judged() || of_tags.iter().any(|(_, of_tag)| of_tag.is_not_judged()) {
+            report.not_judged += 1;
         }
         let failed = tally.down_on.into_iter().chain(tally.failing_on).collect();
         let drained = Vec::from_iter(tally.drained_on);
         let mut entry = RegisteredService::new(service.to_owned(), state, tally.failing, failed, drained);
-        for (tag, of_tag) in tags.remove(service).unwrap_or_default() {
+        for (tag, of_tag) in of_tags {
             entry.tags.push(RegisteredTag::new(tag.to_owned(), of_tag.state()));
             // The row of a service covers its tags.
             if of_tag.state() == RegisteredState::Down && state != RegisteredState::Down {

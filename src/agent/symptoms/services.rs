@@ -128,6 +128,11 @@ impl Tally {
         self.failing + self.down
     }
 
+    /// Whether it may be down, and this node cannot tell yet.
+    pub(in crate::agent) fn is_not_judged(&self) -> bool {
+        self.not_judged > 0 && self.state() == RegisteredState::Starting
+    }
+
     pub(in crate::agent) fn state(&self) -> RegisteredState {
         use RegisteredState as State;
         let first_that_holds = [
