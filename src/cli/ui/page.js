@@ -98,6 +98,6 @@ follow({
   },
   restarted(missedSince) {
     noteSnapshot(missedSince);
-    pollSoon();
+    pollSoon(missedSince > 0);
   },
 });

@@ -34,7 +34,7 @@ export const polled = {
 const failures = new Map();
 
 /**
- * Calls `task` again and again. The returned function brings the next call forward.
+ * Calls `task` again and again. The returned function brings the next call forward, and can skip the pause.
  * @param {() => Promise<void>} task
  * @param {() => number} interval
  * @param {number} pauseMsMax
@@ -43,13 +43,14 @@ function repeat(task, interval, pauseMsMax) {
   let timer = 0;
   let pauseEnds = 0;
   let isWanted = false;
+  let isUrgent = false;
   const schedule = () => {
     clearTimeout(timer);
-    timer = window.setTimeout(run, Math.max(pauseEnds - performance.now(), isWanted ? 0 : interval()));
+    timer = window.setTimeout(run, isUrgent ? 0 : Math.max(pauseEnds - performance.now(), isWanted ? 0 : interval()));
   };
   const run = async () => {
     timer = 0;
-    isWanted = false;
+    isWanted = isUrgent = false;
     const begun = performance.now();
     let pauseMs = 0;
     try {
@@ -65,8 +66,9 @@ function repeat(task, interval, pauseMsMax) {
     schedule();
   };
   run();
-  return () => {
+  return (skipsPause = false) => {
     isWanted = true;
+    isUrgent ||= skipsPause;
     if (timer) schedule();
   };
 }
@@ -102,9 +104,12 @@ const hurried = [
 // The answer is long in a large cluster.
 repeat(pollMembers, () => POLL_MS + 10 * cluster.members.size, LONG_PAUSE_MS_MAX);
 
-/** Something has happened that the answers depend on. */
-export function pollSoon() {
-  hurried.forEach(hurry => hurry());
+/**
+ * Something has happened that the answers depend on.
+ * @param {boolean} hasMissedChanges The stream did not bring them, so the answers cannot wait.
+ */
+export function pollSoon(hasMissedChanges = false) {
+  hurried.forEach(hurry => hurry(hasMissedChanges));
 }
 
 /**
