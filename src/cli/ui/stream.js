@@ -32,6 +32,15 @@ const KEYS = {
   conflicts: conflict => `${conflict.network}/${conflict.address}`,
 };
 
+/**
+ * Whether a line is about an endpoint in which gossipd only keeps a record of maintenance. `gossipctl` leaves them out, too.
+ * @param {Line} line
+ */
+function isBookkeeping(line) {
+  const labels = line.topic === "endpoints" && (line.value ?? line.new ?? line.old).labels;
+  return labels && ("gossipd.maintenance" in labels || "gossipd.turn" in labels);
+}
+
 const emptyLists = () => ({
   /** @type {Map<string, Member>} */
   members: new Map(),
@@ -141,7 +150,7 @@ function lineReader(listener) {
   const lists = { members, networks, endpoints, conflicts };
   let node = "";
   return line => {
-    const key = KEYS[line.topic];
+    const key = !isBookkeeping(line) && KEYS[line.topic];
     if (line.type === "hello") {
       if (isResumed && line.node !== cluster.node) throw new Refusal(410, "another daemon answers");
       node = line.node;
