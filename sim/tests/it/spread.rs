@@ -67,24 +67,18 @@ fn label_costs_less_than_two_endpoints_and_a_burst_less_than_four_times_its_valu
 #[ignore = "long"]
 fn largest_register_needs_no_request_and_one_for_each_node_with_the_smallest_datagrams() {
     for (datagram_bytes_max, expected) in [(Config::patient().datagram_bytes_max, 0), (DATAGRAM_BYTES_FLOOR, 7)] {
-        let at_rest = || {
-            let (mut world, hosts) =
-                cluster(Setup { node: Config { datagram_bytes_max, ..Config::patient() }, ..Setup::new(1) }, 8);
-            world.run_for(60 * SECOND);
-            (world, hosts)
-        };
-        // A periodic sync can fall into the same second, so the same cluster also runs without the write.
-        let (mut idle, _) = at_rest();
-        idle.run_for(20 * MS + SECOND);
-
-        let (mut world, hosts) = at_rest();
+        let (mut world, hosts) =
+            cluster(Setup { node: Config { datagram_bytes_max, ..Config::patient() }, ..Setup::new(1) }, 8);
+        // After the first entry of a cluster, the manager asks a worker for its deletions, once.
+        world.set_spec(hosts[0], &hosts[..1], &register("first".to_owned()), None).unwrap();
+        world.run_for(60 * SECOND);
         let requests = |world: &World| nodes(world).map(|node| node.stats().rpcs_started).sum::<u64>();
-        let reason = "r".repeat(REASON_BYTES_MAX);
+        let (before, reason) = (requests(&world), "r".repeat(REASON_BYTES_MAX));
         world.set_spec(hosts[0], &hosts[..1], &register("n".repeat(LABEL_KEY_BYTES_MAX)), Some(&reason)).unwrap();
         world.run_for(20 * MS);
         assert!(world.specs_agree(&hosts, true));
         world.run_for(SECOND);
-        assert_eq!(requests(&world) - requests(&idle), expected);
+        assert_eq!(requests(&world) - before, expected);
     }
 }
 
