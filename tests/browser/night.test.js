@@ -118,7 +118,7 @@ test("the page tells a night with a crash, a failing check and a drain", async c
     assert.match(await page.locator("#events").innerText(), /db on node6 is unhealthy/);
     await screenshots(page, "service-wide");
     await page.goto(`${cluster.url}#node=node4`);
-    await page.locator("#facts").getByText("r7").waitFor();
+    await page.locator("#facts").getByText("r7", { exact: true }).waitFor();
   });
 
   await context.test("a network has its conflict, and its endpoints without a service", async () => {
