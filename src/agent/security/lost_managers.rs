@@ -35,9 +35,13 @@ pub(crate) fn own_note(node: &Node, hostname: &str) -> Option<SpecChange> {
     (node.has_synced() && noted.len() <= ENTRIES_MAX).then(|| write(&LostManagers(noted)))
 }
 
-/// The managers that this node has known and that have not left, with their host names.
+/// The managers that this node has known and that have not left.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct KnownManagers(BTreeMap<NodeId, String>);
+pub(crate) struct KnownManagers {
+    hostnames: BTreeMap<NodeId, String>,
+    /// The generations in which they have been up without an entry. An entry that appears then may be their [`own_note`].
+    generations: BTreeMap<NodeId, u64>,
+}
 
 impl KnownManagers {
     /// Those of the stored member list. The first sync may already drop some of them.
@@ -49,7 +53,7 @@ impl KnownManagers {
                 known.insert(id, meta.hostname);
             }
         }
-        Self(known)
+        Self { hostnames: known, generations: BTreeMap::new() }
     }
 
     /// Follows the member list. Returns the write that notes the lost managers, if the register lacks any. Until it has them, they stay here.
@@ -57,17 +61,22 @@ impl KnownManagers {
         let (trusted, members) = (node.authorities().trusted, node.members());
         let newest = ca_tag(trusted.last()?);
         let mut noted = entries(node, &trusted);
-        let mut vanished = std::mem::take(&mut self.0);
+        let mut vanished = std::mem::take(&mut self.hostnames);
+        let generations = std::mem::take(&mut self.generations);
         let mut down = Vec::new();
         for member in &members {
             let id = member.swim.identity.id;
             vanished.remove(&id);
             if member.status.is_up() {
-                noted.remove(&id);
+                let generation = member.swim.identity.generation;
+                let is_current = generations.get(&id) == Some(&generation) || noted.remove(&id).is_none();
+                if is_current && member.role() == Some(Role::Manager) {
+                    self.generations.insert(id, generation);
+                }
             }
             let Some(meta) = &member.meta else { continue };
             if member.role() == Some(Role::Manager) && member.status != Status::Left {
-                self.0.insert(id, meta.hostname.clone());
+                self.hostnames.insert(id, meta.hostname.clone());
                 if member.status == Status::Down {
                     down.push((id, meta));
                 }
@@ -76,7 +85,7 @@ impl KnownManagers {
         vanished.retain(|id, _| {
             !noted.contains_key(id) && node.removal(*id).is_none() && node.node_spec(*id).role() != Some(Role::Worker)
         });
-        self.0.extend(vanished.clone());
+        self.hostnames.extend(vanished.clone());
         // Before its first sync, this node would replace entries that it has not seen.
         if !node.has_synced() {
             return None;
@@ -100,7 +109,7 @@ impl KnownManagers {
             if noted.contains_key(&id) || noted.len() < ENTRIES_MAX {
                 noted.insert(id, entry(newest, &hostname));
             } else if node.member(id).is_none() {
-                self.0.remove(&id);
+                self.hostnames.remove(&id);
             }
         }
         (noted != entries(node, &trusted)).then(|| write(&LostManagers(noted)))
