@@ -93,7 +93,7 @@ impl NodeKey {
     }
 
     /// The public key.
-    pub const fn public(&self) -> [u8; 32] {
+    pub fn public(&self) -> [u8; 32] {
         *self.0.public()
     }
 

@@ -17,6 +17,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ed25519_dalek::{Signature, Verifier as _, VerifyingKey};
 use pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use ring::digest;
 use webpki::{EndEntityCert, KeyUsage};
@@ -36,6 +37,9 @@ const ISSUED_LAST_MAX: usize = 8;
 const YEAR_9999_S: u64 = 253_402_300_799;
 /// Largest certificate, in bytes. Those that `ca` issues have about 500.
 pub const CERTIFICATE_BYTES_MAX: usize = 900;
+
+/// What precedes an Ed25519 key in the `SubjectPublicKeyInfo` of a certificate (RFC 8410 §4).
+const PUBLIC_KEY_HEADER: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
 static ED25519: &[&dyn SignatureVerificationAlgorithm] = &[webpki::ring::ED25519];
 
@@ -116,9 +120,15 @@ pub fn expires_at_s(certificate: &[u8]) -> Option<u64> {
 
 /// Whether `signature` over `text` was made with the key of `certificate`. Does not verify the certificate.
 pub fn verify_signature(certificate: &[u8], text: &[u8], signature: &[u8]) -> bool {
+    let Ok(signature) = Signature::from_slice(signature) else { return false };
+    public_key(certificate).is_some_and(|key| key.verify(text, &signature).is_ok())
+}
+
+/// `None`: the certificate is damaged, or has another kind of key than Ed25519.
+fn public_key(certificate: &[u8]) -> Option<VerifyingKey> {
     let certificate = CertificateDer::from(certificate);
-    let certificate = EndEntityCert::try_from(&certificate);
-    certificate.is_ok_and(|certificate| certificate.verify_signature(webpki::ring::ED25519, text, signature).is_ok())
+    let info = EndEntityCert::try_from(&certificate).ok()?.subject_public_key_info();
+    VerifyingKey::try_from(info.strip_prefix(&PUBLIC_KEY_HEADER)?).ok()
 }
 
 /// SHA-256 of a certificate. A join token contains that of the CA, so that the joining node can verify the CA.

@@ -2,16 +2,21 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use ed25519_dalek::hazmat::{ExpandedSecretKey, raw_sign};
+use ed25519_dalek::{SecretKey, Sha512, VerifyingKey};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use zeroize::Zeroizing;
 
 /// Size of a signature, in bytes.
 pub const SIGNATURE_BYTES: usize = 64;
+/// What precedes the seed in PKCS#8: the headers of two nested octet strings (RFC 8410 §7).
+const SEED_HEADER: [u8; 4] = [4, 0x22, 4, 0x20];
 
 /// A private key, PKCS#8 DER.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,21 +57,24 @@ impl<Context> Decode<Context> for PrivateKey {
 bincode::impl_borrow_decode!(PrivateKey);
 
 /// An Ed25519 private key that signs, and its public key.
-///
-/// ring does not overwrite its key pairs when they are dropped. So this type keeps only the PKCS#8 text, and makes a key pair for each
-/// signature, which doubles the time of one.
 #[derive(Debug, Clone)]
 pub struct SigningKey {
     der: PrivateKey,
-    public: [u8; 32],
+    /// Unlike a whole key, it leaves no copy of the seed behind when it is moved.
+    expanded: Arc<ExpandedSecretKey>,
+    public: VerifyingKey,
 }
 
 impl SigningKey {
     /// Decodes a key from PKCS#8 DER, with or without the public key; `None` if it is damaged.
     pub fn new(der: PrivateKey) -> Option<Self> {
-        let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).ok()?;
-        let public = *pair.public_key().as_ref().first_chunk()?;
-        Some(Self { der, public })
+        let checked = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).ok()?;
+        let header = der.array_windows().position(|bytes| *bytes == SEED_HEADER)?;
+        let seed: &SecretKey = der.get(header + SEED_HEADER.len()..)?.first_chunk()?;
+
+        let expanded = Arc::new(ExpandedSecretKey::from(seed));
+        let public = VerifyingKey::from(&*expanded);
+        (public.as_bytes() == checked.public_key().as_ref()).then_some(Self { der, expanded, public })
     }
 
     /// The private key, PKCS#8 DER.
@@ -75,15 +83,13 @@ impl SigningKey {
     }
 
     /// The public key.
-    pub const fn public(&self) -> &[u8; 32] {
-        &self.public
+    pub fn public(&self) -> &[u8; 32] {
+        self.public.as_bytes()
     }
 
     /// Signs `text`.
     pub fn sign(&self, text: &[u8]) -> [u8; SIGNATURE_BYTES] {
-        let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&self.der);
-        // `new` has decoded the same bytes, so there is a pair.
-        pair.ok().and_then(|pair| pair.sign(text).as_ref().try_into().ok()).unwrap_or([0; SIGNATURE_BYTES])
+        raw_sign::<Sha512>(&self.expanded, text, &self.public).to_bytes()
     }
 }
 
@@ -114,6 +120,19 @@ mod tests {
             let key = SigningKey::new(der.into()).unwrap();
             assert_eq!(key.public(), &public[..]);
             assert!(UnparsedPublicKey::new(&ED25519, &public).verify(b"text", &key.sign(b"text")).is_ok());
+        }
+    }
+
+    /// Nodes of 0.10.0 sign and verify with ring.
+    #[test]
+    fn signatures_are_those_of_ring() {
+        for n in 0..=u8::MAX {
+            // A seed may contain the bytes of its own header.
+            let seed = [SEED_HEADER.as_slice(), &[n; 28]].concat();
+            let der = [bytes("302e020100300506032b657004220420"), seed].concat();
+            let text = vec![n; usize::from(n) * 5];
+            let of_ring = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).unwrap().sign(&text);
+            assert_eq!(SigningKey::new(der.into()).unwrap().sign(&text), of_ring.as_ref());
         }
     }
 

@@ -91,7 +91,7 @@ impl SignedMeta {
     }
 
     /// Verifies that the owner has signed it, with a certificate of a trusted CA. Costs two signature verifications for a new
-    /// certificate, one for a known one: some 100 µs each.
+    /// certificate, one for a known one: up to 100 µs each.
     ///
     /// # Errors
     /// [`CredentialError`].
