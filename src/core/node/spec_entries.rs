@@ -18,7 +18,7 @@ use crate::wire::rpc::Reply;
 use crate::wire::signed_spec::{SignedSpec, is_ca_slot};
 use crate::wire::spec_broadcast::SpecBroadcast;
 
-/// Received entries handled without a pause, some 1.5 ms.
+/// Received entries handled without a pause, some 1 ms.
 const HANDLED_AT_ONCE: usize = 12;
 
 impl Node {
@@ -35,7 +35,7 @@ impl Node {
 
     /// Handles an entry from any source. Returns whether it was new.
     pub(super) fn handle_spec(&mut self, now: Now, signed: SignedSpec, news: News) -> bool {
-        match self.spec.accept(&mut self.core, now, signed) {
+        match self.spec.accept(&mut self.core, now, signed, news) {
             Arrival::Ignored => false,
             Arrival::Deleted(deletion) => {
                 self.handle_spec(now, deletion, News::Own);

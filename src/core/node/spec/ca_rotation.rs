@@ -99,7 +99,17 @@ impl Spec {
     /// [`SpecRefused`]: it is forged, or re-signed by a member that may not do so.
     pub(super) fn verify(&self, signed: &SignedSpec, entry: &SpecEntry) -> Result<(Certified, u32), SpecRefused> {
         let proof = signed.verify(self.cluster, &self.anchors, entry.timestamp.signer);
-        let Proof { certified, ca, re_signed_by } = proof.map_err(|_| SpecRefused::Forged)?;
+        self.check_right_to_re_sign(proof.map_err(|_| SpecRefused::Forged)?, entry)
+    }
+
+    /// [`Spec::verify`] for an entry that this process has signed, and that has not left it. Its certificate still has to count.
+    pub(super) fn verify_own(&self, signed: &SignedSpec, entry: &SpecEntry) -> Result<(Certified, u32), SpecRefused> {
+        let proof = signed.proof(&self.anchors, entry.timestamp.signer);
+        self.check_right_to_re_sign(proof.map_err(|_| SpecRefused::Forged)?, entry)
+    }
+
+    fn check_right_to_re_sign(&self, proof: Proof, entry: &SpecEntry) -> Result<(Certified, u32), SpecRefused> {
+        let Proof { certified, ca, re_signed_by } = proof;
         // Until a new CA is the only one, it comes after the one that it replaces.
         let is_new_ca = self.anchors.rank(ca) > Some(0);
         match re_signed_by {

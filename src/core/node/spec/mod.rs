@@ -63,7 +63,7 @@ use crate::wire::certificate::{Anchors, Certified, Credential};
 use crate::wire::rpc::{Reply, Request};
 use crate::wire::signed_spec::{Batch, SignedSpec, SpecVersion, slot_hash};
 
-/// Spec entries in one message, at most: each costs the receiver a signature verification, some 100 µs.
+/// Spec entries in one message, at most: each costs the receiver a signature verification, some 60 µs.
 const SPECS_AT_ONCE: usize = 128;
 /// Entries that one start stores again, at most.
 const STORED_AGAIN_MAX: usize = 65_536;
@@ -491,8 +491,8 @@ impl Spec {
     }
 
     /// Takes an entry from any source. The caller passes on what has changed.
-    pub(super) fn accept(&mut self, core: &mut Context, now: Now, signed: SignedSpec) -> Arrival {
-        let held = match self.check(&core.config, signed) {
+    pub(super) fn accept(&mut self, core: &mut Context, now: Now, signed: SignedSpec, news: News) -> Arrival {
+        let held = match self.check(&core.config, signed, news) {
             Ok(Some(held)) => held,
             Ok(None) => return Arrival::Ignored,
             Err((refused, entry)) => {
@@ -528,13 +528,14 @@ impl Spec {
         &self,
         config: &Config,
         signed: SignedSpec,
+        news: News,
     ) -> Result<Option<StoredSpec>, (SpecRefused, Option<Box<Refused>>)> {
         let entry = signed.entry().map_err(|_| (SpecRefused::Malformed, None))?;
         let known = self.store.in_slot(&entry.slot());
         if let Some(known) = known.filter(|held| held.spec.timestamp == entry.timestamp) {
             return Ok(self.newer_proof(known, signed));
         }
-        match self.check_new(config, &signed, &entry) {
+        match self.check_new(config, &signed, &entry, news) {
             Ok(verified) => Ok(Some(StoredSpec::new(signed, entry, verified))),
             Err(refused) => Err((refused, Some(Box::new(Refused { signed, entry })))),
         }
@@ -545,6 +546,7 @@ impl Spec {
         config: &Config,
         signed: &SignedSpec,
         entry: &SpecEntry,
+        news: News,
     ) -> Result<(Certified, u32), SpecRefused> {
         match self.store.check_new(entry) {
             Err(SpecRefused::Stale) if config.has(Mutant::OlderSpec) => {}
@@ -552,6 +554,8 @@ impl Spec {
         }
         let verified = if config.has(Mutant::TrustUnsigned) {
             (self.credential.certified(), 0)
+        } else if news == News::Own {
+            self.verify_own(signed, entry)?
         } else {
             self.verify(signed, entry)?
         };

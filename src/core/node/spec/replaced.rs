@@ -47,7 +47,7 @@ impl Spec {
     pub(super) fn undo_void_entries(&mut self, core: &mut Context, now: Now, outcome: &mut Outcome) {
         for (slot, deleted_at) in std::mem::take(&mut outcome.removed) {
             let hash = slot_hash(&slot);
-            let valid = |signed: &SignedSpec| self.check(&core.config, signed.clone()).ok().flatten();
+            let valid = |signed: &SignedSpec| self.check(&core.config, signed.clone(), News::Old).ok().flatten();
             let Some(earlier) = self.replaced.latest_first(hash).find_map(valid) else {
                 outcome.removed.push((slot, deleted_at));
                 continue;
