@@ -28,7 +28,7 @@ use gossipd_core::wire::endpoint_delta::{Body, Delta, Key, Scope};
 use gossipd_core::wire::private_key::PrivateKey;
 use gossipd_core::wire::signed_spec::SignedSpec;
 use redb::backends::FileBackend;
-use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _, WriteTransaction};
+use redb::{ReadableDatabase as _, ReadableTable as _, Table, TableDefinition, TableHandle as _, WriteTransaction};
 use ring::hmac;
 
 use super::files::{Busy, StateError, open_no_link};
@@ -77,6 +77,25 @@ pub(crate) enum DatabaseWrite {
     },
     /// Stores the grace time of a leased endpoint, or that the endpoint has no lease.
     Lease(OwnEndpoint, Option<Duration>),
+}
+
+/// The tables that a change of a slot writes. A transaction opens them once.
+struct SpecTables<'a> {
+    specs: Table<'a, u64, &'static [u8]>,
+    macs: Table<'a, u64, &'static [u8]>,
+    collected: Table<'a, u64, u64>,
+    proofs: Table<'a, u64, &'static [u8]>,
+}
+
+impl<'a> SpecTables<'a> {
+    fn open(transaction: &'a WriteTransaction) -> Result<Self, redb::Error> {
+        Ok(Self {
+            specs: transaction.open_table(SPECS)?,
+            macs: transaction.open_table(SPEC_MACS)?,
+            collected: transaction.open_table(COLLECTED)?,
+            proofs: transaction.open_table(PROOFS)?,
+        })
+    }
 }
 
 /// The open database.
@@ -223,9 +242,8 @@ impl Database {
         self.key.as_ref().is_some_and(|key| hmac::verify(key, &text, mac).is_ok())
     }
 
-    fn store_spec(&self, transaction: &WriteTransaction, slot: u64, new: &InSlot<Vec<u8>>) -> Result<(), redb::Error> {
-        let (mut specs, mut macs) = (transaction.open_table(SPECS)?, transaction.open_table(SPEC_MACS)?);
-        let mut collected = transaction.open_table(COLLECTED)?;
+    fn store_spec(&self, tables: &mut SpecTables<'_>, slot: u64, new: &InSlot<Vec<u8>>) -> Result<(), redb::Error> {
+        let SpecTables { specs, macs, collected, proofs } = tables;
         if let InSlot::Entry(entry) = new {
             specs.insert(slot, entry.as_slice())?;
             if let Some(key) = &self.key {
@@ -240,7 +258,6 @@ impl Database {
             InSlot::Deleted(at) | InSlot::Proven(at, _) => collected.insert(slot, at.bits())?,
             InSlot::Entry(_) | InSlot::Nothing => collected.remove(slot)?,
         };
-        let mut proofs = transaction.open_table(PROOFS)?;
         match new {
             InSlot::Proven(_, proof) => proofs.insert(slot, proof.as_slice())?,
             InSlot::Entry(_) | InSlot::Deleted(_) | InSlot::Nothing => proofs.remove(slot)?,
@@ -270,9 +287,16 @@ impl Database {
             if writes.is_empty() {
                 transaction.open_table(META)?.insert("format", FORMAT)?;
             }
+            let mut spec_tables = None;
             for write in writes {
                 match write {
-                    DatabaseWrite::Spec(slot, new) => self.store_spec(transaction, *slot, new)?,
+                    DatabaseWrite::Spec(slot, new) => {
+                        let tables = match &mut spec_tables {
+                            Some(tables) => tables,
+                            None => spec_tables.insert(SpecTables::open(transaction)?),
+                        };
+                        self.store_spec(tables, *slot, new)?;
+                    }
                     DatabaseWrite::Table { delta, history } => store_delta(transaction, delta, history)?,
                     DatabaseWrite::Lease(endpoint, grace) => store_lease(transaction, *endpoint, *grace)?,
                 }
