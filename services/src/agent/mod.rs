@@ -88,9 +88,9 @@ fn api_of(args: &AgentArgs, api: Api) -> Api {
     Api { writes, pool: args.default_addr_pool, data_path_port: args.data_path_port, ..api }
 }
 
-fn shared_with_mesh(api: &Api) -> mesh::Shared {
-    let (client, tables, local) = (api.client.clone(), api.tables.clone(), api.local.clone());
-    mesh::Shared { client, tables, local, docker: Some(api.docker.clone()) }
+/// The mesh has its own runtime, so it cannot use the connections that the client of the Docker API keeps.
+fn shared_with_mesh(api: &Api, client: Client) -> mesh::Shared {
+    mesh::Shared { client, tables: api.tables.clone(), local: api.local.clone(), docker: Some(api.docker.clone()) }
 }
 
 /// The agent of a node without an engine.
@@ -137,7 +137,8 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     let mut fence = Fence::load(&args.state_dir, Arc::new(docker.clone()));
     let client = connect(socket, &docker, tasks.as_ref(), &mut fence).await?;
     let (blobs, state_dir) = (Blobs::new(&args.state_dir), args.state_dir.clone());
-    let api = api_of(&args, Api { judge, ..Api::new(client.clone(), docker.clone(), tables.clone(), blobs.clone()) });
+    let api = Api::new(client.keeping_connections(), docker.clone(), tables.clone(), blobs.clone());
+    let api = api_of(&args, Api { judge, ..api });
     let _preparing = args.docker_api.is_some().then(|| tokio::spawn(api.attached.clone().prepare_network()));
     let tasks = sockets::serve_tasks(tasks, api.clone());
     let serve = |path: Option<PathBuf>, is_readonly| {
@@ -156,7 +157,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
     let pools = [args.default_addr_pool, args.vip_pool];
     // Its commands change the kernel's configuration, and hold up their thread meanwhile.
-    let shared = shared_with_mesh(&api);
+    let shared = shared_with_mesh(&api, client.clone());
     let (end, ended) = oneshot::channel();
     let mesh = on_own_thread("mesh", || mesh::run_agent(shared, args, async { ended.await? }));
     // All parts go on meanwhile. The mesh ends first, after its present pass.

@@ -1,6 +1,6 @@
 //! Client of the daemon's local API, for programs on the same machine and for `gossipctl`.
 //!
-//! - HTTP/1.1 over a Unix socket, with a new connection for each request. So a client survives restarts of the daemon.
+//! - HTTP/1.1 over a Unix socket, by default with a new connection for each request. So a client survives restarts of the daemon.
 //! - Each request has a deadline, and each response a size limit.
 //! - Requests are not retried: only the caller knows whether a request may be repeated.
 //! - [`Client::watch`] follows the event stream and reconnects by itself.
@@ -13,6 +13,7 @@
 mod manual {}
 
 mod error;
+mod kept;
 mod lead;
 mod networks;
 mod settings;
@@ -35,6 +36,7 @@ pub(crate) use testkit::fake;
 use tokio::io::AsyncRead;
 
 pub use self::error::ClientError;
+use self::kept::Kept;
 pub use self::lead::Leadership;
 pub use self::networks::{EndpointAction, EndpointLease, NetworkTable, ProgramAnswer};
 pub use self::standing::Standing;
@@ -98,7 +100,7 @@ impl Client {
 
     async fn with_limits(path: &Path, limits: Limits) -> Result<Self, ClientError> {
         transport::connect(path).await?;
-        Ok(Self { server: Server { path: path.to_owned(), caller: None }, limits })
+        Ok(Self { server: Server { path: path.to_owned(), caller: None, kept: None }, limits })
     }
 
     /// A client whose requests have only the rights of another user: for programs that serve the users of this machine.
@@ -108,6 +110,13 @@ impl Client {
     pub fn acting_for(&self, uid: u32, gid: u32) -> Self {
         let server = Server { caller: Some(format!("{uid}:{gid}")), ..self.server.clone() };
         Self { server, limits: self.limits }
+    }
+
+    /// A client that uses a connection again within 2 s, for programs that send many requests. Its clones share these
+    /// connections. Use all of them on one tokio runtime, as a connection works only while the runtime that opened it runs.
+    #[must_use]
+    pub fn keeping_connections(&self) -> Self {
+        Self { server: Server { kept: Some(Kept::default()), ..self.server.clone() }, limits: self.limits }
     }
 
     /// Path of the socket.

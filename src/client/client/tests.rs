@@ -180,6 +180,51 @@ async fn request_to_a_hanging_daemon_times_out() {
     assert!(error.to_string().ends_with("has not answered within 0.02 s; the request may still be carried out"));
 }
 
+/// Answers requests without a body on the next connection, one for each status.
+async fn answer_on_one_connection(listener: &tokio::net::UnixListener, statuses: &[&str]) -> tokio::net::UnixStream {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let (mut stream, _) = listener.accept().await.unwrap();
+    for status in statuses {
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(stream.read_u8().await.unwrap());
+        }
+        let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{INACTIVE}", INACTIVE.len());
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+    stream
+}
+
+#[tokio::test]
+async fn kept_connection_serves_further_requests_until_the_daemon_closes_it_or_refuses_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("d.sock");
+    let listener = tokio::net::UnixListener::bind(&path).unwrap();
+    let client = Client::connect(&path).await.unwrap().keeping_connections();
+    answer_on_one_connection(&listener, &[]).await;
+    let ask = async |count: usize| {
+        let mut answered = Vec::new();
+        for _ in 0..count {
+            answered.push(client.acting_for(1, 1).self_info().await.is_ok());
+        }
+        answered
+    };
+
+    let (stream, answered) = tokio::join!(answer_on_one_connection(&listener, &["200 OK"; 3]), ask(3));
+    assert_eq!(answered, [true; 3]);
+
+    // The daemon restarts.
+    drop(stream);
+    tokio::task::yield_now().await;
+    let statuses = ["200 OK", "503 Service Unavailable"];
+    let (_still_open, answered) = tokio::join!(answer_on_one_connection(&listener, &statuses), ask(2));
+    assert_eq!(answered, [true, false]);
+
+    let (_, answered) = tokio::join!(answer_on_one_connection(&listener, &["200 OK"]), ask(1));
+    assert_eq!(answered, [true]);
+}
+
 #[tokio::test]
 async fn connect_without_a_daemon_is_an_error_with_a_hint() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! HTTP/1.1 over the Unix socket, with a new connection for each request. The response is either read in full, up to a
-//! size limit, or is an endless stream that is read line by line.
+//! HTTP/1.1 over the Unix socket, with a new connection for each request unless the client [keeps](super::kept) them.
+//! The response is either read in full, up to a size limit, or is an endless stream that is read line by line.
 //!
 //! Deadlines are up to the caller.
 
@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::ReadBuf;
 use tokio::net::UnixStream;
 
+use super::kept::Kept;
 use super::{BODY_BYTES_MAX, CLUSTER_DEADLINE, ClientError, LINE_BYTES_MAX, REQUEST_DEADLINE, SILENCE_MARGIN};
 use crate::api::{CALLER_HEADER, Problem, TWO_WAY_UPGRADE};
 
@@ -53,6 +54,8 @@ pub(super) struct Server {
     pub(super) path: PathBuf,
     /// The value of the header [`CALLER_HEADER`]; `None`: this process acts for itself.
     pub(super) caller: Option<String>,
+    /// `None`: each connection ends with its request.
+    pub(super) kept: Option<Kept>,
 }
 
 impl Default for Limits {
@@ -109,6 +112,18 @@ pub(super) async fn connect(path: &Path) -> Result<UnixStream, ClientError> {
     UnixStream::connect(path).await.map_err(|error| ClientError::connect(path, error))
 }
 
+/// A connection that is ready for a request. The holder polls it, and no separate task, so that dropping it closes it.
+pub(super) struct Open {
+    pub(super) sender: SendRequest<Full<Bytes>>,
+    pub(super) connection: Connection,
+}
+
+async fn open(path: &Path) -> Result<Open, ClientError> {
+    let stream = TokioIo::new(connect(path).await?);
+    let (sender, connection) = http1::handshake(stream).await.map_err(|error| connection_error(&error))?;
+    Ok(Open { sender, connection: Box::pin(connection) })
+}
+
 /// Sends a request and reads the response, which may have at most `limit` bytes.
 pub(super) async fn send_request(
     server: &Server,
@@ -117,21 +132,34 @@ pub(super) async fn send_request(
     body: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<RawResponse, ClientError> {
-    let request = server.build_request(method, target, body)?;
-    let stream = connect(&server.path).await?;
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_error(&error))?;
-
-    let mut response = pin!(async {
-        let response = sender.send_request(request).await.map_err(|error| connection_error(&error))?;
-        read_response(response, limit).await
-    });
-    // Polled here and not in a separate task, so that dropping this future closes the connection.
-    tokio::select! {
-        biased;
-        response = &mut response => response,
-        _ = connection => response.await,
+    let mut request = server.build_request(method, target, body)?;
+    if server.kept.is_some() {
+        request.headers_mut().remove(header::CONNECTION);
     }
+    let mut open = match server.kept.as_ref().and_then(Kept::take) {
+        Some(open) => open,
+        None => open(&server.path).await?,
+    };
+
+    let head = open.sender.send_request(request);
+    let mut response =
+        pin!(async { read_response(head.await.map_err(|error| connection_error(&error))?, limit).await });
+    let response = tokio::select! {
+        biased;
+        response = &mut response => response?,
+        _ = &mut open.connection => {
+            // A request that was not sent fails only when its connection is dropped.
+            drop(open);
+            return response.await;
+        }
+    };
+    // A daemon with too many connections answers all requests on a further one with `busy`.
+    if let Some(kept) = &server.kept
+        && response.status.is_success()
+    {
+        kept.put(open);
+    }
+    Ok(response)
 }
 
 /// Sends a request that takes the connection over. An error response may have at most `limit` bytes.
@@ -199,7 +227,7 @@ pub(super) struct LineStream {
     _sender: SendRequest<Full<Bytes>>,
 }
 
-type Connection = Pin<Box<http1::Connection<TokioIo<UnixStream>, Full<Bytes>>>>;
+pub(super) type Connection = Pin<Box<http1::Connection<TokioIo<UnixStream>, Full<Bytes>>>>;
 
 /// Sends a request whose response is an endless stream. An error response may have at most `limits.body_bytes`.
 pub(super) async fn open_stream(
@@ -210,10 +238,7 @@ pub(super) async fn open_stream(
     limits: Limits,
 ) -> Result<LineStream, ClientError> {
     let request = server.build_request(method, target, body)?;
-    let stream = connect(&server.path).await?;
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_error(&error))?;
-    let mut connection = Box::pin(connection);
+    let Open { mut sender, mut connection } = open(&server.path).await?;
     let mut pending = pin!(sender.send_request(request));
     let response = tokio::select! {
         biased;

@@ -633,7 +633,7 @@ mod tests {
     }
 
     fn server(fake: &FakeDaemon) -> Server {
-        Server { path: fake.path(), caller: None }
+        Server { path: fake.path(), caller: None, kept: None }
     }
 
     async fn subscription(fake: &FakeDaemon, options: WatchOptions) -> Subscription {
