@@ -440,13 +440,16 @@ impl Tables {
 #[derive(Debug, Clone)]
 pub(crate) struct SharedTables {
     tables: watch::Sender<Arc<Tables>>,
+    /// See [`SharedTables::changes_beside_registers`].
+    beside_registers: watch::Sender<()>,
     /// See [`SharedTables::reconnect`].
     reconnect: Arc<Notify>,
 }
 
 impl SharedTables {
     pub(crate) fn new() -> Self {
-        Self { tables: watch::Sender::new(Arc::new(Tables::new())), reconnect: Arc::default() }
+        let tables = watch::Sender::new(Arc::new(Tables::new()));
+        Self { tables, beside_registers: watch::Sender::new(()), reconnect: Arc::default() }
     }
 
     /// The tables as they are now.
@@ -459,9 +462,18 @@ impl SharedTables {
         self.tables.subscribe()
     }
 
+    /// Tells of later changes, except those of registers. A stack writes many, and each would wake the thread of the reader.
+    pub(crate) fn changes_beside_registers(&self) -> watch::Receiver<()> {
+        self.beside_registers.subscribe()
+    }
+
     /// The tables are copied only if a reader holds a snapshot at this moment.
     fn change(&self, change: impl FnOnce(&mut Tables)) {
+        let before = self.tables.borrow().stamps.beside_registers;
         self.tables.send_modify(|tables| change(Arc::make_mut(tables)));
+        if self.tables.borrow().stamps.beside_registers != before {
+            self.beside_registers.send_replace(());
+        }
     }
 
     /// Takes what gossipd has told.

@@ -215,6 +215,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
         tracing::warn!("traffic between tasks on different nodes is not encrypted: see --encrypted");
     }
     let mut changes = shared.tables.changes();
+    let mut urgent_changes = shared.tables.changes_beside_registers();
     let guard = shared.docker.as_ref().map(|docker| Arc::clone(&docker.guard)).unwrap_or_default();
     let mut guard_changes = guard.is_needed.subscribe();
     let mut agent = Agent::new(shared, args);
@@ -223,12 +224,14 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     let mut confirmation_error = LastError::default();
     let mut due = Instant::now() + CHECK_INTERVAL;
     let mut poll_due = Instant::now() + POLL_INTERVAL;
-    // When the changes of the tables are looked at, and the time and the tables of the last look.
+    // When the changes of the tables are looked at, and the time of the last look.
     let mut news_due: Option<Instant> = None;
-    let mut looked = (Instant::now(), Stamp::default());
+    let mut looked = Instant::now();
     loop {
         if news_due.take_if(|at| *at <= Instant::now()).is_some() {
-            looked = (Instant::now(), changes.borrow_and_update().stamps.latest);
+            looked = Instant::now();
+            urgent_changes.mark_unchanged();
+            changes.mark_unchanged();
             if !agent.follow_news() {
                 due = Instant::now();
             }
@@ -254,11 +257,12 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
         agent.report().await;
 
         tokio::select! {
-            Ok(()) = changes.changed() => {
+            Ok(()) = urgent_changes.changed() => {
                 let soon = Instant::now() + BATCH_DELAY;
-                let is_urgent = changes.borrow().stamps.beside_registers > looked.1;
-                let at = if is_urgent { soon } else { soon.max(looked.0 + REGISTERS_DELAY) };
-                news_due = Some(news_due.map_or(at, |earlier| earlier.min(at)));
+                news_due = Some(news_due.map_or(soon, |earlier| earlier.min(soon)));
+            }
+            Ok(()) = changes.changed(), if news_due.is_none() => {
+                news_due = Some((Instant::now() + BATCH_DELAY).max(looked + REGISTERS_DELAY));
             }
             () = sleep_until(news_due.map_or(due, |at| at.min(due))) => {}
             () = sleep_until(poll_due) => {

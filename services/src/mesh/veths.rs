@@ -109,7 +109,7 @@ impl Search {
 
 /// Tells the interfaces of containers until the program ends.
 pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::Sender<Veths>) {
-    let mut changes = tables.changes();
+    let mut changes = tables.changes_beside_registers();
     let (mut search, mut known) = (Search::default(), Veths::new());
     let mut unread = LastError::default();
     loop {
@@ -128,7 +128,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
             });
         }
         tokio::select! {
-            () = async { drop(changes.wait_for(|tables| tables.own_stamp() != seen).await) } => {}
+            () = async { drop(changes.wait_for(|()| tables.snapshot().own_stamp() != seen).await) } => {}
             () = sleep(INTERVAL) => {}
         }
     }
