@@ -17,7 +17,6 @@ use std::path::Path;
 
 use gossipd_core::reserved::TAGS_LABEL;
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Serde, Value};
 use minijinja::{Environment, UndefinedBehavior, machinery};
 
 pub(crate) use self::context::{Context, LastResort, Listed};
@@ -112,11 +111,11 @@ impl Template {
 
     pub(crate) fn render(&self, context: &Context) -> Result<String, Failure> {
         let adapted = context.adapted_to(&self.selectors);
-        let variables = slips::with_records(Value::from(Serde(adapted.as_ref().unwrap_or(context))));
+        let variables = adapted.as_ref().unwrap_or(context).variables();
         let template = self.environment.get_template(&self.name).map_err(|error| invalid(&error))?;
         let mut output = Limited(Vec::new());
         match template.render_captured_to(variables, &mut output) {
-            Ok(_) => Ok(String::from_utf8_lossy(&output.0).into_owned()),
+            Ok(_) => Ok(String::from_utf8_lossy_owned(output.0)),
             Err(error) if error.kind() == minijinja::ErrorKind::WriteFailure => {
                 let limit = OUTPUT_BYTES_MAX >> 20;
                 let message = format!(

@@ -8,9 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL};
 use gossipd_core::traffic::{Scraped, scrape_targets};
-use minijinja::Value;
+use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
+use super::slips::{record, with_records};
 use super::substitutes::Selectors;
 use crate::api::{Endpoint, Member, Offer, Port, nearness, tags, weight};
 use crate::record::network::Protocol;
@@ -20,13 +21,16 @@ use crate::record::{NodeId, Status};
 const OWN_NAMES: [&str; 7] =
     ["localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback", "ip6-localnet", "broadcasthost"];
 
-#[derive(Debug, PartialEq, Serialize)]
+/// Tests serialise it, to compare [`Context::variables`] with what plain MiniJinja would get.
+#[derive(Debug, PartialEq)]
+#[cfg_attr(test, derive(Serialize))]
 pub(crate) struct Context {
     pub(crate) services: Vec<ServiceView>,
     pub(crate) nodes: Vec<NodeView>,
 }
 
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq)]
+#[cfg_attr(test, derive(Serialize))]
 pub(crate) struct ServiceView {
     pub(crate) name: String,
     /// The name for nginx and HAProxy: valid, and unique whatever the case.
@@ -40,7 +44,8 @@ pub(crate) struct ServiceView {
 }
 
 /// An address and port that can take traffic.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq)]
+#[cfg_attr(test, derive(Serialize))]
 pub(crate) struct EndpointView {
     address: IpAddr,
     port: u16,
@@ -54,10 +59,10 @@ pub(crate) struct EndpointView {
     priority: u16,
     /// Its share of the traffic.
     weight: u16,
-    #[serde(skip)]
+    #[cfg_attr(test, serde(skip))]
     owner: NodeId,
     /// In lower case, as DNS has them.
-    #[serde(skip)]
+    #[cfg_attr(test, serde(skip))]
     tags: Vec<String>,
 }
 
@@ -79,7 +84,38 @@ pub(crate) struct Listed {
     task: String,
 }
 
+impl ServiceView {
+    fn variable(&self) -> Value {
+        let Self { name, config_name, endpoints, servers, targets } = self;
+        let list = |views: &[EndpointView]| Value::from(Vec::from_iter(views.iter().map(EndpointView::variable)));
+        let all = list(endpoints);
+        let over_tcp = if servers == endpoints { all.clone() } else { list(servers) };
+        record([
+            ("name", name.as_str().into()),
+            ("config_name", config_name.as_str().into()),
+            ("endpoints", all),
+            ("servers", over_tcp),
+            ("targets", list(targets)),
+        ])
+    }
+}
+
 impl EndpointView {
+    fn variable(&self) -> Value {
+        let Self { address, port, protocol, hostport, node, task, labels, priority, weight, owner: _, tags: _ } = self;
+        record([
+            ("address", address.to_string().into()),
+            ("port", (*port).into()),
+            ("protocol", Serde(protocol).into()),
+            ("hostport", hostport.as_str().into()),
+            ("node", node.as_str().into()),
+            ("task", task.as_str().into()),
+            ("labels", labels.0.clone()),
+            ("priority", (*priority).into()),
+            ("weight", (*weight).into()),
+        ])
+    }
+
     fn key(&self) -> (IpAddr, u16, Protocol, &str, &str) {
         (self.address, self.port, self.protocol, &self.node, &self.task)
     }
@@ -214,6 +250,7 @@ fn with_irreplaceable_first(
 fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView> {
     let task = endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string());
     let Some(cidr) = endpoint.cidrs().next() else { return Vec::new() };
+    let labels = Labels::of(&endpoint.labels);
     let view = |port: &Port| EndpointView {
         address: cidr.addr,
         port: port.at(cidr.addr, Some(owner)),
@@ -221,7 +258,7 @@ fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView
         hostport: SocketAddr::new(cidr.addr, port.at(cidr.addr, Some(owner))).to_string(),
         node: hostname(owner),
         task: task.clone(),
-        labels: Labels::of(&endpoint.labels),
+        labels: labels.clone(),
         priority,
         weight: weight(&endpoint.labels),
         owner: owner.id,
@@ -233,22 +270,25 @@ fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView
 /// Names for configuration files: `svc/x` becomes `svc-x`. If several names differ in nothing else, all but one get a suffix,
 /// which does not depend on the other names.
 fn config_names(names: &[String]) -> Vec<String> {
-    let valid = |name: &str| -> String {
-        name.chars().map(|c| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' }).collect()
-    };
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    let valid = |name: &str| -> String { name.chars().map(|c| if is_valid(c) { c } else { '-' }).collect() };
     // Names that need no change keep theirs.
-    let mut taken: BTreeSet<_> = names.iter().filter(|name| **name == valid(name).to_lowercase()).cloned().collect();
-    let is_plain: Vec<_> = names.iter().map(|name| taken.contains(name)).collect();
-    let unique = |(name, is_plain): (&String, bool)| {
+    let is_plain = |name: &String| name.chars().all(|c| is_valid(c) && !c.is_ascii_uppercase());
+    if names.iter().all(is_plain) {
+        return names.to_vec();
+    }
+
+    let mut taken: BTreeSet<_> = names.iter().filter(|name| is_plain(name)).cloned().collect();
+    let unique = |name: &String| {
         // FNV-1a.
         let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
         let mut found = valid(name);
-        while !is_plain && !taken.insert(found.to_lowercase()) {
+        while !is_plain(name) && !taken.insert(found.to_lowercase()) {
             found = format!("{found}-{hash:08x}");
         }
         found
     };
-    names.iter().zip(is_plain).map(unique).collect()
+    names.iter().map(unique).collect()
 }
 
 /// Whether `/etc/hosts` of other machines may have this name: not one that they use for themselves, nor one of a domain that
@@ -332,6 +372,12 @@ impl Context {
         let mut nodes: Vec<_> = present.map(view).collect();
         nodes.sort_by(|a, b| (&a.member.hostname, a.member.id).cmp(&(&b.member.hostname, b.member.id)));
         Self { services, nodes }
+    }
+
+    /// The context as a template gets it. Services are many, so they do not take the way through serde.
+    pub(super) fn variables(&self) -> Value {
+        let services = Vec::from_iter(self.services.iter().map(ServiceView::variable));
+        record([("services", services.into()), ("nodes", with_records(Serde(&self.nodes).into()))])
     }
 
     /// This context with the `targets` of its services. Few templates read them.
@@ -427,6 +473,9 @@ impl Context {
             let known =
                 former.services.get(former.services.binary_search_by(|known| known.name.cmp(&service.name)).ok()?)?;
             let both = |known: &[EndpointView], present: &[EndpointView]| {
+                if known == present {
+                    return from_zero(present.to_vec());
+                }
                 let known: BTreeMap<_, _> = known.iter().map(|view| (view.key(), view)).collect();
                 let kept = present.iter().filter_map(|view| match known.get(&view.key()) {
                     Some(known) => Some(EndpointView { priority: view.priority, ..(*known).clone() }),

@@ -13,16 +13,25 @@ use super::context::Labels;
 
 /// A node, a service or an endpoint, or a part of one. To a template it is a table like any other.
 #[derive(Debug)]
-struct Record(Vec<(Value, Value)>);
+struct Record(Vec<(Cow<'static, str>, Value)>);
 
 impl Object for Record {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        self.get_value_by_str(key.as_str()?)
+    }
+
+    fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
         self.0.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone())
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Values(self.0.iter().map(|(name, _)| name.clone()).collect())
+        Enumerator::Values(self.0.iter().map(|(name, _)| Value::from(&**name)).collect())
     }
+}
+
+/// A record with these fields, in this order.
+pub(super) fn record<const N: usize>(fields: [(&'static str, Value); N]) -> Value {
+    Value::from_object(Record(fields.into_iter().map(|(name, value)| (name.into(), value)).collect()))
 }
 
 /// The same value, with each table but labels as a [`Record`].
@@ -32,7 +41,7 @@ pub(super) fn with_records(value: Value) -> Value {
         ValueKind::Map if !Labels::is(&value) => {
             let field = |name: Value| {
                 let field = value.get_item(&name).unwrap_or_default();
-                (name, with_records(field))
+                (name.to_string().into(), with_records(field))
             };
             Value::from_object(Record(items().map(field).collect()))
         }
