@@ -29,6 +29,10 @@ const FIRST_TASK_ROUNDS: usize = 15;
 const BATCH: usize = 100;
 /// Clients that send their requests at the same time.
 const CLIENTS: usize = 8;
+/// Before each measurement, so that the work of the last one has ended.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A row that only gossipd has.
+const COMMITS: &str = "of that, in commits to the disk";
 const POLL: Duration = Duration::from_millis(20);
 /// Time over which the CPU time of an idle agent is measured.
 const IDLE: Duration = Duration::from_secs(30);
@@ -50,6 +54,17 @@ struct Side {
     api: PathBuf,
     engine: PathBuf,
     node: &'static str,
+    /// The sockets of the daemons, the manager's first. A Swarm has none.
+    daemons: Vec<PathBuf>,
+}
+
+/// The seconds that a daemon has spent in commits to its disk.
+fn commit_seconds(daemon: &Path) -> f64 {
+    let mut stream = UnixStream::connect(daemon).unwrap();
+    let mut metrics = String::new();
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    stream.read_to_string(&mut metrics).unwrap();
+    metrics.lines().find_map(|line| line.strip_prefix("gossipd_disk_sync_seconds_sum ")?.parse().ok()).unwrap()
 }
 
 impl Side {
@@ -89,7 +104,7 @@ impl Side {
 
     /// The seconds from an action until so many containers run that did not run before.
     fn measure(&self, new: usize, act: impl FnOnce(&BTreeSet<String>)) -> f64 {
-        thread::sleep(Duration::from_secs(1));
+        thread::sleep(PAUSE);
         let (before, begun) = (self.running(), Instant::now());
         act(&before);
         while new > 0 && self.running().difference(&before).count() < new {
@@ -146,17 +161,26 @@ impl Side {
     fn requests(&self, round: usize) -> Vec<(&'static str, f64)> {
         let time = |clients: usize, request: &(dyn Fn(&str) + Sync)| {
             let send = |first| (first..BATCH).step_by(clients).for_each(|n| request(&format!("empty{round}-{n}")));
-            self.measure(0, |_| {
-                thread::scope(|scope| (0..clients).for_each(|first| drop(scope.spawn(move || send(first)))));
-            })
+            // A write waits for the manager's disk, and then for the disks of the others.
+            let commits = || self.daemons.iter().take(2).map(|daemon| commit_seconds(daemon)).sum::<f64>();
+            thread::sleep(PAUSE);
+            let commits_before = commits();
+            let begun = Instant::now();
+            thread::scope(|scope| (0..clients).for_each(|first| drop(scope.spawn(move || send(first)))));
+            (begun.elapsed().as_secs_f64(), commits() - commits_before)
         };
         let (create, remove) = (|name: &str| self.create(name, 0), |name: &str| self.remove(name));
-        vec![
-            ("create 100 services without tasks", time(1, &create)),
-            ("remove them", time(1, &remove)),
-            ("create them with eight clients", time(CLIENTS, &create)),
-            ("remove them with eight clients", time(CLIENTS, &remove)),
-        ]
+        let read = |name: &str| drop(call(&self.api, "GET", &format!("/services/{name}"), &Value::Null));
+
+        let mut rows = Vec::new();
+        let mut add = |name, (seconds, commits)| rows.extend([(name, seconds), (COMMITS, commits)]);
+        add("create 100 services without tasks", time(1, &create));
+        let (read, _) = time(1, &read);
+        add("remove them", time(1, &remove));
+        add("create them with eight clients", time(CLIENTS, &create));
+        add("remove them with eight clients", time(CLIENTS, &remove));
+        rows.push(("read them", read));
+        rows
     }
 }
 
@@ -169,7 +193,11 @@ fn compare(title: &str, sides: [&Side; 2], count: usize, measure: fn(&Side, usiz
             times.sort_by(f64::total_cmp);
             times[count / 2]
         });
-        println!("| {name} | {swarm:.3} | {ours:.3} | {:.2} |", ours / swarm);
+        if *name == COMMITS {
+            println!("| {name} | | {ours:.3} | |");
+        } else {
+            println!("| {name} | {swarm:.3} | {ours:.3} | {:.2} |", ours / swarm);
+        }
     }
 }
 
@@ -237,7 +265,8 @@ fn beside_swarm(nodes: usize, measure: impl FnOnce([&Side; 2], u32)) {
     });
     thread::sleep(Duration::from_secs(3));
     let (first, engine) = (&cluster.hosts[0].dir, of_swarm.dir.join("docker/sock"));
-    let swarm = Side { api: engine.clone(), engine, node: "swarm4" };
-    let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1" };
+    let swarm = Side { api: engine.clone(), engine, node: "swarm4", daemons: Vec::new() };
+    let daemons = cluster.hosts.iter().map(|host| host.socket().into()).collect();
+    let ours = Side { api: first.join("api"), engine: first.join("docker/sock"), node: "swarm1", daemons };
     measure([&swarm, &ours], agents[0].agent.as_ref().unwrap().0.id());
 }
