@@ -1,6 +1,10 @@
 //! Nodes that the member list has forgotten: a manager is a finding, and `node rm` still removes each of them.
 
+use std::thread;
+use std::time::Duration;
+
 use gossipd::record::Status;
+use serde_json::{Value, json};
 
 use crate::ca::{ca, wait_has_ca_key, wait_rotated};
 use crate::harness::{Node, form_cluster, wait_for, wait_for_output, wait_for_status, with_fixed_port};
@@ -102,4 +106,35 @@ fn manager_that_leaves_at_its_stop_keeps_the_key_and_is_a_finding_once_it_is_for
     nodes[1].terminate();
     wait_until_forgotten(&nodes[0], &id);
     follow_advice(&nodes[0], &id);
+}
+
+#[test]
+fn manager_that_first_sees_a_leaving_one_with_its_note_keeps_the_note() {
+    const REGISTER: &str = "/v1/registers/gossipd.cluster%2Flost-managers";
+    let mut nodes = cluster("on_terminate = 'leave'");
+    let id = nodes[1].id();
+    let wait_for_note = |node: &Node, is_expected: bool| {
+        wait_for("the register of lost managers", || {
+            let register: Value = serde_json::from_str(&node.get(REGISTER).body).unwrap();
+            let value = register["value"].as_str().unwrap_or_default().to_owned();
+            if value.contains(&id) == is_expected { Ok(value) } else { Err(register.to_string()) }
+        })
+    };
+    wait_for_output(&nodes[1], &["status"], "Findings: none");
+    nodes[1].terminate();
+    let note = wait_for_note(&nodes[2], true);
+
+    // A manager that returns deletes its note, without the help of another manager.
+    nodes[0].kill();
+    nodes[1].start();
+    wait_for_note(&nodes[2], false);
+
+    // The moment between its next note and its leave.
+    assert_eq!(nodes[1].put(REGISTER, &json!({ "value": note }).to_string()).status, 200);
+    nodes[0].start();
+    wait_for_status(&nodes[0], &id, Status::Ready);
+    wait_for_note(&nodes[0], true);
+    // The jobs of a manager run 0.2 s after a change, and show nothing if they change nothing.
+    thread::sleep(Duration::from_secs(2));
+    assert!(nodes[0].get(REGISTER).body.contains(&note));
 }

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use gossipd_core::node::{Member, Node, SpecChange};
+use gossipd_core::record::spec::{SpecField, SpecKey, Subject, Timestamp};
 use gossipd_core::record::{NodeId, Role, Status};
-use gossipd_core::reserved::{LostManager, LostManagers};
+use gossipd_core::reserved::{LostManager, LostManagers, Register as _};
 use gossipd_core::wire::certificate::ca_tag;
 
 use super::settings::{read, write};
@@ -26,6 +27,12 @@ fn entry(ca: u32, hostname: &str) -> LostManager {
     LostManager { ca, hostname: hostname.chars().filter(char::is_ascii_graphic).take(HOSTNAME_BYTES_MAX).collect() }
 }
 
+/// When the register was last written, and by which manager.
+fn last_write(node: &Node) -> Option<Timestamp> {
+    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(LostManagers::NAME.to_owned()) };
+    Some(node.spec(&key)?.timestamp)
+}
+
 /// The write with which a manager notes itself before it leaves with its disk intact. The others cannot tell that from `gossipctl leave`,
 /// which deletes the key.
 pub(crate) fn own_note(node: &Node, hostname: &str) -> Option<SpecChange> {
@@ -41,6 +48,8 @@ pub(crate) struct KnownManagers {
     hostnames: BTreeMap<NodeId, String>,
     /// The generations in which they have been up without an entry. An entry that appears then may be their [`own_note`].
     generations: BTreeMap<NodeId, u64>,
+    /// The last write of the register, if an earlier process of this node has made it.
+    former_write: Option<Timestamp>,
 }
 
 impl KnownManagers {
@@ -53,7 +62,8 @@ impl KnownManagers {
                 known.insert(id, meta.hostname);
             }
         }
-        Self { hostnames: known, generations: BTreeMap::new() }
+        let former_write = last_write(node).filter(|write| write.signer == node.identity().id);
+        Self { hostnames: known, generations: BTreeMap::new(), former_write }
     }
 
     /// Follows the member list. Returns the write that notes the lost managers, if the register lacks any. Until it has them, they stay here.
@@ -63,15 +73,20 @@ impl KnownManagers {
         let mut noted = entries(node, &trusted);
         let mut vanished = std::mem::take(&mut self.hostnames);
         let generations = std::mem::take(&mut self.generations);
+        // It may be about to leave. If it has returned instead, it deletes its entry itself.
+        let writer = last_write(node).filter(|write| Some(*write) != self.former_write).map(|write| write.signer);
         let mut down = Vec::new();
         for member in &members {
             let id = member.swim.identity.id;
             vanished.remove(&id);
             if member.status.is_up() {
                 let generation = member.swim.identity.generation;
-                let is_current = generations.get(&id) == Some(&generation) || noted.remove(&id).is_none();
-                if is_current && member.role() == Some(Role::Manager) {
+                let is_manager = member.role() == Some(Role::Manager);
+                let is_current = generations.get(&id) == Some(&generation) || !noted.contains_key(&id);
+                if is_manager && is_current {
                     self.generations.insert(id, generation);
+                } else if !is_manager || writer != Some(id) {
+                    noted.remove(&id);
                 }
             }
             let Some(meta) = &member.meta else { continue };
