@@ -153,7 +153,6 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
     };
     let agents = docker_api::agents::serve(socket, api.clone());
     let exchange = blobs::exchange::run(client.clone(), tables.clone(), blobs.clone());
-    let keepers = blobs::keepers::watch(client.clone(), tables.clone(), blobs.clone());
     let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
     let pools = [args.default_addr_pool, args.vip_pool];
     // Its commands change the kernel's configuration, and hold up their thread meanwhile.
@@ -184,7 +183,7 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         never = conflicts::report(&client, &tables) => never,
         never = slots::report(&client, &tables) => never,
         never = api.blobs.keep_sealed(&client) => never,
-        never = keepers => never,
+        never = blobs::keepers::watch(client.clone(), tables.clone(), api.blobs.clone()) => never,
         done = exchange => done,
         done = served => done,
         done = readonly => done,
