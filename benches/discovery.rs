@@ -1,4 +1,4 @@
-//! Time from `kill -9` of a daemon until other programs stop using its service: DNS, nginx, HAProxy, Prometheus.
+//! Time from `kill -9` of a daemon until other programs stop using its service: DNS, nginx, HAProxy.
 //!
 //! ```console
 //! $ cargo bench --bench discovery -- [--programs DIR]
@@ -101,34 +101,17 @@ fn proxy(node: &Node, dir: &Path, template: &str) -> (SocketAddr, [Program; 2]) 
     (addr, [started, follow])
 }
 
-fn prometheus(node: &Node, dir: &Path, metrics: SocketAddr) -> (SocketAddr, Program) {
-    let addr = SocketAddr::from((node.ip, free_port(node.ip)));
-    let config = dir.join("prometheus.yml");
-    let url = format!("http://{metrics}/v1/discovery/prometheus?service=web");
-    let text =
-        format!("scrape_configs:\n- job_name: web\n  http_sd_configs: [{{ url: '{url}', refresh_interval: 1s }}]\n");
-    std::fs::write(&config, text).unwrap();
-    let data = dir.join("data");
-    let program = Program::start(&format!(
-        "prometheus --config.file={} --storage.tsdb.path={} --web.listen-address={addr}",
-        config.display(),
-        data.display()
-    ));
-    wait_for("Prometheus", || body(addr, "/-/ready").map(drop).ok_or_else(|| "no answer".to_owned()));
-    (addr, program)
-}
-
 fn main() {
     // `cargo test --benches` passes `--test`.
     if !std::env::args().any(|argument| argument == "--bench") {
         return;
     }
     let (dns_ip, port) = (unique_ip(), free_port(unique_ip()));
-    let (dns, metrics) = (SocketAddr::from((dns_ip, free_port(dns_ip))), SocketAddr::from((dns_ip, free_port(dns_ip))));
+    let dns = SocketAddr::from((dns_ip, free_port(dns_ip)));
     let mut nodes: Vec<_> =
         NAMES.map(|name| with_fixed_port(Node::new(name).with_programs(&programs()).with_profile("patient"))).into();
     let first = nodes.remove(0).with_flags(&["--dns-listen", &dns.to_string()]);
-    nodes.insert(0, first.with_config(&format!("[metrics]\nlisten = \"{metrics}\"\n")));
+    nodes.insert(0, first);
     nodes.iter_mut().for_each(Node::start);
     form_cluster(&nodes);
     let mut servers = Vec::new();
@@ -139,18 +122,13 @@ fn main() {
     let dir = tempfile::tempdir().unwrap();
     let nginx = has("nginx").then(|| proxy(&nodes[0], dir.path(), "nginx"));
     let haproxy = has("haproxy").then(|| proxy(&nodes[0], dir.path(), "haproxy"));
-    let prometheus = has("prometheus").then(|| prometheus(&nodes[0], dir.path(), metrics));
     let ip = nodes[2].ip;
     let in_dns = || resolve(dns).windows(4).any(|bytes| bytes == ip.octets());
     let answers = |addr: SocketAddr| (0..3).any(|_| body(addr, "/").as_deref() == Some("three"));
-    let target = format!("\"{ip}:{port}\"");
-    let scraped = |addr| body(addr, "/api/v1/targets?state=active").is_some_and(|text| text.contains(&target));
     let mut times: Vec<(&str, Vec<Duration>)> = Vec::new();
     for _ in 0..ROUNDS {
         wait_for("the node to be used", || {
-            let is_used = in_dns()
-                && nginx.iter().chain(&haproxy).all(|(addr, _)| answers(*addr))
-                && prometheus.iter().all(|(addr, _)| scraped(*addr));
+            let is_used = in_dns() && nginx.iter().chain(&haproxy).all(|(addr, _)| answers(*addr));
             if is_used { Ok(()) } else { Err("not yet".to_owned()) }
         });
         nodes[2].signal(Signal::SIGKILL);
@@ -162,10 +140,6 @@ fn main() {
                 if let Some((addr, _)) = proxy {
                     running.push((name, scope.spawn(move || last_use(start, calm, || answers(*addr)))));
                 }
-            }
-            if let Some((addr, _)) = &prometheus {
-                let scraped = &scraped;
-                running.push(("Prometheus", scope.spawn(move || last_use(start, 2 * calm, || scraped(*addr)))));
             }
             running.into_iter().map(|(name, thread)| (name, thread.join().unwrap())).collect::<Vec<_>>()
         });
