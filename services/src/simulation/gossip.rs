@@ -569,7 +569,8 @@ impl Daemon for Socket {
                 other.known.registers.get(name).is_some_and(|register| register.version >= version)
             };
             self.confirm(limit, |other| request.registers.iter().all(|change| has(other, &change.name))).await;
-            Ok(())
+            let is_running = self.world.lock().machines[self.machine].gossipd.is_running;
+            if is_running { Ok(()) } else { Err(ClientError::Disconnected("gossipd has ended".to_owned())) }
         })
     }
 

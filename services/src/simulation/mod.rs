@@ -84,6 +84,7 @@ mod folders;
 mod gossip;
 mod history;
 mod homes;
+mod interruptions;
 mod jobs;
 mod late_lists;
 mod life;

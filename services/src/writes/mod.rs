@@ -147,16 +147,22 @@ impl Writes {
                 writer.release();
                 let written = write.await;
                 if written.is_err() {
-                    self.manager().await?;
+                    self.catch_up_after_write().await?;
                 }
                 return Ok(written);
             }
         };
         // The write of another manager may have replaced it at once.
         if written.is_err() || timeout(LISTED_TIMEOUT, listed).await.is_err() {
-            self.manager().await?;
+            self.catch_up_after_write().await?;
         }
         Ok(written)
+    }
+
+    /// Waits until the tables show what has become of a write that was sent.
+    async fn catch_up_after_write(&self) -> Result<(), Refused> {
+        let Err(Refused { cause, message }) = self.manager().await else { return Ok(()) };
+        Err(cause.refuse(format!("the change may be stored, so check before you repeat it: {message}")))
     }
 
     /// Waits until the tables have all that gossipd knew at a revision: an answer from them would miss a change that was just accepted, or
