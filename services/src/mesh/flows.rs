@@ -32,20 +32,23 @@ pub(super) struct Flows {
 impl Flows {
     /// Which flows to virtual addresses may lead elsewhere than new flows. `before`: none if the agent does not know what the kernel had.
     pub(super) fn suspects(&self, before: Option<&NetworkConfig>, after: &NetworkConfig) -> Option<Suspects> {
-        match before.filter(|before| before.services.keys().eq(after.services.keys())) {
+        match before.filter(|before| after.services.keys().all(|address| before.services.contains_key(address))) {
             None => Some(Suspects::All),
             Some(before) => self.may_have_lost_task(before, after).then_some(Suspects::Marked),
         }
     }
 
-    /// Whether a flow may have lost its task. Both configurations have the same virtual addresses.
+    /// Whether a flow may have lost its task. A removed service has lost all of its tasks.
     fn may_have_lost_task(&self, before: &NetworkConfig, after: &NetworkConfig) -> bool {
         let may_have_flows = |address: Ipv4Addr| {
             self.listed.as_ref().is_none_or(|listed| listed.contains(&address.into()))
                 || !netlink::lacks(TABLE, WITH_UDP, address)
         };
-        let mut services = before.services.iter().zip(after.services.values());
-        services.any(|((address, old), new)| old != new && !old.all.is_subset(&new.all) && may_have_flows(*address))
+        before.services.iter().any(|(address, old)| {
+            let new = after.services.get(address);
+            let has_lost = new.map_or(!old.all.is_empty(), |new| old != new && !old.all.is_subset(&new.all));
+            has_lost && may_have_flows(*address)
+        })
     }
 }
 
@@ -82,6 +85,27 @@ mod tests {
     fn flow(asked: &str, target: &str, mark: u32) -> Flow {
         let [asked, target] = [asked, target].map(|end| end.parse().unwrap());
         Flow { protocol: 17, client: [10, 210, 1, 2].into(), asked, target, mark, is_unaccepted: false }
+    }
+
+    #[test]
+    fn removed_service_needs_a_list_only_if_it_had_tasks_and_a_new_service_always_does() {
+        let config = |services: &[(u8, &[&str])]| {
+            let services = services.iter().map(|(number, tasks)| {
+                let all = tasks.iter().map(|task| task.parse().unwrap()).collect();
+                ([10, 211, 0, *number].into(), Backends { all, ..Backends::default() }.into())
+            });
+            NetworkConfig { services: services.collect(), ..NetworkConfig::default() }
+        };
+        let (web, idle, new) = ((1, &["10.210.2.2:0"][..]), (2, &[][..]), (3, &[][..]));
+        for (after, expected) in [
+            (&[web, idle][..], None),
+            (&[web], None),
+            (&[idle], Some(Suspects::Marked)),
+            (&[(1, &[])], Some(Suspects::Marked)),
+            (&[web, new], Some(Suspects::All)),
+        ] {
+            assert_eq!(Flows::default().suspects(Some(&config(&[web, idle])), &config(after)), expected, "{after:?}");
+        }
     }
 
     #[test]
