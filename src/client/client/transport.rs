@@ -132,10 +132,7 @@ pub(super) async fn send_request(
     body: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<RawResponse, ClientError> {
-    let mut request = server.build_request(method, target, body)?;
-    if server.kept.is_some() {
-        request.headers_mut().remove(header::CONNECTION);
-    }
+    let request = server.build_request(method, target, body)?;
     let mut open = match server.kept.as_ref().and_then(Kept::take) {
         Some(open) => open,
         None => open(&server.path).await?,
@@ -172,9 +169,7 @@ pub(super) async fn upgrade(
     let mut request = server.build_request(Method::POST, target, Some(body))?;
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     request.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(TWO_WAY_UPGRADE));
-    let stream = connect(&server.path).await?;
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_error(&error))?;
+    let Open { mut sender, connection } = open(&server.path).await?;
     let mut upgraded = pin!(async {
         let response = sender.send_request(request).await.map_err(|error| connection_error(&error))?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -186,7 +181,7 @@ pub(super) async fn upgrade(
     tokio::select! {
         biased;
         upgraded = &mut upgraded => upgraded,
-        _ = connection.with_upgrades() => upgraded.await,
+        _ = Pin::into_inner(connection).with_upgrades() => upgraded.await,
     }
 }
 
@@ -201,9 +196,11 @@ impl Server {
             .method(method)
             .uri(target)
             .header(header::HOST, "localhost")
-            .header(header::CONNECTION, "close")
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, concat!("gossipd-client/", env!("CARGO_PKG_VERSION")));
+        if self.kept.is_none() {
+            request = request.header(header::CONNECTION, "close");
+        }
         if let Some(caller) = &self.caller {
             request = request.header(CALLER_HEADER, caller);
         }
