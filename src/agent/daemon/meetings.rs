@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use gossipd_core::node::{Member, Node};
-use gossipd_core::record::spec::{SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::record::spec::SpecValue;
 use gossipd_core::record::{NodeId, Role};
 use gossipd_core::reserved::GROUPS_MET;
 use tokio::time::sleep;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::Daemon;
 use crate::agent::membership::Membership;
 use crate::agent::net::seeds;
-use crate::agent::security::settings::register;
+use crate::agent::security::settings::{register, register_key};
 use crate::agent::security::standing;
 
 /// How long a merge is reported.
@@ -28,7 +28,7 @@ const ASKED_MAX: usize = 8;
 
 /// The value of the register, if it was written within the last day.
 pub(in crate::agent) fn recent(node: &Node, now_ms: u64) -> Option<String> {
-    let entry = node.spec(&SpecKey { subject: Subject::Cluster, field: SpecField::Register(GROUPS_MET.to_owned()) })?;
+    let entry = node.spec(&register_key(GROUPS_MET))?;
     let SpecValue::Register(_, value) = &entry.value else { return None };
     value.clone().filter(|_| now_ms.abs_diff(entry.timestamp.at.ms()) < REPORTED_MS)
 }

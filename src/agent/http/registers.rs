@@ -16,7 +16,7 @@ use gossipd_client::api::{
     RegistersResponse, SpecEntry,
 };
 use gossipd_core::node::SpecChange;
-use gossipd_core::record::spec::{Hlc, SpecField, SpecKey, SpecValue, Subject};
+use gossipd_core::record::spec::{Hlc, SpecValue, Subject};
 use gossipd_core::reserved::hidden::document_of;
 use gossipd_core::reserved::reserved_prefix;
 use gossipd_core::wire::signed_spec::SignedSpec;
@@ -32,6 +32,7 @@ use crate::agent::convert::api_spec;
 use crate::agent::daemon::completion::FORMING;
 use crate::agent::hiding::Sight;
 use crate::agent::membership::Membership;
+use crate::agent::security::settings::register_key;
 use crate::agent::time::unix_ms;
 
 #[cfg(test)]
@@ -52,7 +53,7 @@ pub(super) fn routes() -> Routes {
 
 /// The entry that sets a register, or has deleted it.
 async fn entry(membership: &Membership, name: &str) -> Result<Option<SpecEntry>, Problem> {
-    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(name.to_owned()) };
+    let key = register_key(name);
     let entry = membership.core.query(move |node| node.spec(&key)).await?;
     Ok(entry.map(|entry| api_spec(&entry)))
 }

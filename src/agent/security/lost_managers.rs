@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use gossipd_core::node::{Member, Node, SpecChange};
-use gossipd_core::record::spec::{SpecField, SpecKey, Subject, Timestamp};
+use gossipd_core::record::spec::Timestamp;
 use gossipd_core::record::{NodeId, Role, Status};
 use gossipd_core::reserved::{LostManager, LostManagers, Register as _};
 use gossipd_core::wire::certificate::ca_tag;
 
-use super::settings::{read, write};
+use super::settings::{read, register_key, write};
 
 /// So many entries, with so much of their host names, fit into a register. The removal of one of them replaces the key of all.
 const ENTRIES_MAX: usize = 6;
@@ -29,8 +29,7 @@ fn entry(ca: u32, hostname: &str) -> LostManager {
 
 /// When the register was last written, and by which manager.
 fn last_write(node: &Node) -> Option<Timestamp> {
-    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(LostManagers::NAME.to_owned()) };
-    Some(node.spec(&key)?.timestamp)
+    Some(node.spec(&register_key(LostManagers::NAME))?.timestamp)
 }
 
 /// The write with which a manager notes itself before it leaves with its disk intact. The others cannot tell that from `gossipctl leave`,

@@ -46,9 +46,16 @@ impl Registers {
     }
 }
 
+pub(crate) fn register_key(name: &str) -> SpecKey {
+    SpecKey { subject: Subject::Cluster, field: SpecField::Register(name.to_owned()) }
+}
+
 pub(super) fn read<R: Register>(node: &Node) -> Option<R> {
-    let key = SpecKey { subject: Subject::Cluster, field: SpecField::Register(R::NAME.to_owned()) };
-    if let SpecValue::Register(_, value) = &node.spec(&key)?.value { R::parse(value.as_deref()?) } else { None }
+    if let SpecValue::Register(_, value) = &node.spec(&register_key(R::NAME))?.value {
+        R::parse(value.as_deref()?)
+    } else {
+        None
+    }
 }
 
 pub(super) fn write<R: Register>(value: &R) -> SpecChange {
