@@ -142,10 +142,12 @@ fn complete(tables: &Tables, submitted: Submitted, replaced: Option<&Document>) 
     resolve_networks(tables, &mut content, before)?;
     keep_platforms(&mut content, stored);
     let name = text(field(&content, "Name"));
-    let others = tables.services.all().filter(|other| other.name != name).flat_map(|other| &other.spec.ports);
-    let taken = others.map(|port| (port.protocol, port.published)).collect();
     let (start, asked) = (u16::try_from(fnv1a(name.bytes()) % 10_000).unwrap_or(0), content.clone());
-    assign_ports(&mut content, before, (&taken, &tables.index.ports().collect()), start)?;
+    if !list(path(&content, "EndpointSpec.Ports")).is_empty() {
+        let others = tables.services.all().filter(|other| other.name != name).flat_map(|other| &other.spec.ports);
+        let taken = others.map(|port| (port.protocol, port.published)).collect();
+        assign_ports(&mut content, before, (&taken, &tables.index.ports().collect()), start)?;
+    }
     stored::note_chosen_ports(&mut content, &asked);
 
     let spec = ServiceSpec::parse(&content);
@@ -251,6 +253,9 @@ fn check_port_conflicts(
     for (own_mode, other_mode) in [(Ingress, Ingress), (Ingress, Host), (Host, Ingress)] {
         let is_kept = |port| before.publishes(port, own_mode) || own_mode != other_mode && may_return(port, own_mode);
         let new: BTreeSet<_> = spec.published(own_mode).filter(|port| !is_kept(*port)).collect();
+        if new.is_empty() {
+            continue;
+        }
         for other in tables.services.all().filter(|other| other.name != spec.name) {
             let Some(port) = other.spec.published(other_mode).find(|port| new.contains(port)) else { continue };
             let kind = if other_mode == Host { "a host-published port" } else { "an ingress port" };
