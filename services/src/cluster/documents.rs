@@ -32,6 +32,7 @@ use gossipd_core::reserved::hidden::is_piece;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::names::Names;
 use super::writer::Writer;
 use crate::model::cuts::Cuts;
 use crate::model::document::{Document, Spec};
@@ -202,6 +203,8 @@ pub(crate) struct Documents<T = ServiceSpec> {
     documents: BTreeMap<String, Arc<Document<T>>>,
     /// The documents by id.
     by_id: BTreeMap<String, Arc<Document<T>>>,
+    /// The names of the documents, by these names and by their [aliases](Spec::aliases).
+    names: Names,
     /// The names with a head whose text has not been read: it is on its way, lost, or of a later version.
     unread: BTreeSet<String>,
 }
@@ -224,12 +227,13 @@ fn split(text: &str) -> Vec<&str> {
 }
 
 impl<T: Spec> Documents<T> {
-    pub(crate) const fn new(prefix: &'static str) -> Self {
+    pub(crate) fn new(prefix: &'static str) -> Self {
         Self {
             prefix,
             registers: BTreeMap::new(),
             documents: BTreeMap::new(),
             by_id: BTreeMap::new(),
+            names: Names::default(),
             unread: BTreeSet::new(),
         }
     }
@@ -336,6 +340,11 @@ impl<T: Spec> Documents<T> {
             None if self.head(name).is_some() && !self.is_lost(name) => return None,
             None => self.documents.remove(name),
         };
+        let [old, new] = [&before, &document].map(|document| {
+            let names = document.iter().flat_map(|document| document.spec.aliases().chain([name]));
+            Vec::from_iter(names.map(|alias| (alias, name)))
+        });
+        self.names.replace(&old, &new);
         if let Some(before) =
             before.as_ref().filter(|document| self.by_id.get(&document.id).is_some_and(|indexed| indexed.name == name))
         {
@@ -425,6 +434,11 @@ impl<T: Spec> Documents<T> {
     /// The document with exactly this name.
     pub(crate) fn named(&self, name: &str) -> Option<&Arc<Document<T>>> {
         self.documents.get(name)
+    }
+
+    /// The documents with this name or alias, whatever its case, in the order of their names.
+    pub(crate) fn called(&self, name: &str) -> impl Iterator<Item = &Arc<Document<T>>> + use<'_, T> {
+        self.names.owners(name).filter_map(|name| self.documents.get(name))
     }
 
     /// The document with exactly this id.

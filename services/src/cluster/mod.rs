@@ -10,6 +10,7 @@
 //! | [`folders`] | which local folders a singleton stays with |
 //! | [`former`] | the previous spec of a service whose update has not ended |
 //! | [`kept_networks`] | the networks that old tasks keep |
+//! | [`names`] | the services by their names in DNS |
 //! | [`view`] | the tables as the planner needs them |
 //! | [`conflicts`] | what remains of writes that have met, and what protects a container |
 //! | [`recovery`] | the moment after this node's isolation |
@@ -26,6 +27,7 @@ mod former;
 pub(crate) mod index;
 mod kept_networks;
 pub(crate) mod locks;
+mod names;
 pub(crate) mod pasts;
 pub(crate) mod ports;
 mod recovery;

@@ -11,6 +11,7 @@ use gossipd::record::NodeId;
 use gossipd::record::network::{Cidr, EndpointState};
 
 use super::index::{Key, key};
+use super::names::Names;
 use super::stamps::{Recent, Stamp, Stamps};
 use crate::model::network::TaskNetworks;
 use crate::model::record::TaskRecord;
@@ -47,6 +48,11 @@ impl ListedTask {
             is_enabled,
             record,
         })
+    }
+
+    /// Its aliases, each with the id of its service.
+    fn aliases(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.record.networks.iter().flat_map(TaskNetworks::aliases).map(|(_, alias)| (alias, self.service_id.as_str()))
     }
 
     /// Its addresses, without prefix length.
@@ -147,6 +153,8 @@ pub(crate) struct ListedTasks {
     all: BTreeMap<Key, Arc<ListedTask>>,
     /// By their ids. Each has a task.
     services: BTreeMap<String, Arc<ServiceTasks>>,
+    /// The ids of the services, by the aliases with which their tasks have started.
+    pub(super) aliases: Names,
     /// The ids of the services whose tasks have changed.
     recent: Recent<String>,
     /// The last result of [`Self::planned`], in any copy, and the stamp of that copy.
@@ -181,6 +189,9 @@ impl ListedTasks {
         for task in old.as_deref().into_iter().chain(&new) {
             self.recent.note(stamps.latest, task.service_id.clone());
         }
+        let [before, after] =
+            [old.as_deref(), new.as_ref()].map(|task| Vec::from_iter(task.into_iter().flat_map(ListedTask::aliases)));
+        self.aliases.replace(&before, &after);
         if old.as_ref().and_then(|old| old.record.leaving) != new.as_ref().and_then(|new| new.record.leaving) {
             stamps.mesh = stamps.latest;
         }

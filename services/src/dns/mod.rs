@@ -45,7 +45,7 @@ use crate::host::{names_link, netns};
 use crate::model::network::Membership;
 use crate::model::problem::{Kind, Problem};
 
-pub(crate) use self::names::{hidden_names, service_with_name, shared_names};
+pub(crate) use self::names::{hidden_names, shared_names};
 
 /// Queries that wait for other name servers, and connections, at most.
 const FORWARDED_MAX: usize = 256;

@@ -68,7 +68,7 @@ fn has_name(tables: &Tables, service: &Document, name: &str, seen: &BTreeSet<&st
 
 /// The service that a name stands for in these networks. Of several, that of the stack comes first.
 fn find<'a>(tables: &'a Tables, name: &str, seen: &BTreeSet<&str>, stack: Option<&str>) -> Option<&'a Arc<Document>> {
-    let named = tables.services.all().filter(|service| has_name(tables, service, name, seen));
+    let named = tables.services_called(name).filter(|service| has_name(tables, service, name, seen));
     named.min_by_key(|service| {
         let is_own_stack = stack.is_some() && service.spec.membership.stack.as_deref() == stack;
         (!is_own_stack, service.created_ms, &service.id)
@@ -245,13 +245,6 @@ pub(super) fn look_up(known: Known<'_>, name: &str, asking: Option<&Membership>)
     }
 }
 
-/// A service with this name or alias, in any network.
-pub(crate) fn service_with_name<'a>(tables: &'a Tables, name: &str) -> Option<&'a Arc<Document>> {
-    let is_name = |candidate: &str| candidate.eq_ignore_ascii_case(name);
-    let has_alias = |service: &Document| service.spec.membership.aliases().any(|(_, alias)| is_name(alias));
-    tables.services.all().find(|service| is_name(&service.name) || has_alias(service))
-}
-
 /// Names of a new service that an older one has in the same networks, each with that one. Only containers of the new one's stack reach it
 /// by them.
 pub(crate) fn shared_names(tables: &Tables, service: &Document) -> Vec<(String, String)> {
@@ -261,11 +254,11 @@ pub(crate) fn shared_names(tables: &Tables, service: &Document) -> Vec<(String, 
         let is_own_stack = stack.is_some() && other.spec.membership.stack.as_deref() == stack;
         other.id != service.id && !is_own_stack && other.created_ms <= service.created_ms
     };
-    let older: Vec<_> = tables.services.all().filter(is_other).collect();
     let names = service.spec.membership.aliases().map(|(_, alias)| alias).chain([service.name.as_str()]);
     let names: BTreeSet<_> = names.map(str::to_ascii_lowercase).collect();
     let shared = |name: String| {
-        let others = older.iter().filter(|other| has_name(tables, other, &name, &seen));
+        let others =
+            tables.services_called(&name).filter(is_other).filter(|other| has_name(tables, other, &name, &seen));
         let first = others.min_by_key(|other| (other.created_ms, &other.id))?;
         Some((name, first.name.clone()))
     };

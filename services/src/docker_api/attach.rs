@@ -13,7 +13,6 @@ use super::http::Request;
 use super::refusal::{Refusal, Reply, refuse};
 use crate::attached::Starting;
 use crate::cluster::documents::Documents;
-use crate::dns::service_with_name;
 use crate::engine::containers::Container;
 use crate::engine::escape;
 use crate::engine::name_servers::{find_services_with_any_option, name_servers};
@@ -157,7 +156,7 @@ impl Api {
     /// whatever networks they are.
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
         let tables = self.tables.snapshot();
-        let Some(service) = service_with_name(&tables, name) else { return Ok(()) };
+        let Some(service) = tables.services.called(name).next() else { return Ok(()) };
         let message = format!(
             "the name {name} belongs to service {}, whose place the container would take for tasks on this node: choose another one. As --network-alias, it is possible",
             service.name

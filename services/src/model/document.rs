@@ -19,6 +19,11 @@ pub(crate) trait Spec {
     /// Adds the text of another document with this name.
     fn merge(&mut self, _other: &Value) {}
 
+    /// Its other names in DNS.
+    fn aliases(&self) -> impl Iterator<Item = &str> {
+        std::iter::empty()
+    }
+
     /// Whether a merged document had this id.
     fn has_merged(&self, _id: &str) -> bool {
         false

@@ -313,6 +313,10 @@ impl FileReference {
 }
 
 impl Spec for ServiceSpec {
+    fn aliases(&self) -> impl Iterator<Item = &str> {
+        self.membership.aliases().map(|(_, alias)| alias)
+    }
+
     fn parse(content: &Value) -> Self {
         let template = field(content, "TaskTemplate");
         let container = |name| field(field(template, "ContainerSpec"), name);
