@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use gossip_sim::scenario::catalogue::{self, PLAIN_NAMES};
 use gossip_sim::scenario::kinds::KINDS;
@@ -24,7 +25,10 @@ impl File {
     }
 
     pub(crate) fn below(parent: &Path, name: &str, text: &str) -> Self {
-        let dir = parent.join(format!("gossip-sim-{}-{name}", std::process::id()));
+        // Tests that run at the same time may choose the same name.
+        static FILES: AtomicUsize = AtomicUsize::new(0);
+        let number = FILES.fetch_add(1, Ordering::Relaxed);
+        let dir = parent.join(format!("gossip-sim-{}-{number}-{name}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let file = Self(dir.join("mine.toml"));
         if !text.is_empty() {
