@@ -320,7 +320,7 @@ fn finding_about_versions_names_the_nodes_and_the_version_that_is_needed() {
     };
     insta::assert_snapshot!(said(|versions| versions.too_old = vec!["w2 (gossipd 0.1.0)".into()]), @"this node exchanges nothing with w2 (gossipd 0.1.0): the versions are too far apart: upgrade them to gossipd 0.1.0 or later");
     insta::assert_snapshot!(said(|versions| versions.too_new = vec!["w2 (gossipd 0.9.0)".into()]), @"this node exchanges nothing with w2 (gossipd 0.9.0): the versions are too far apart: upgrade this node, one version after the other");
-    insta::assert_snapshot!(said(|versions| versions.behind = vec!["w2 (gossipd 0.3.0)".into()]), @"two or more versions behind this node: w2 (gossipd 0.3.0); only neighbouring versions are tested together, so features may fail there: upgrade gossipd and gossipd-services there, one version after the other, to 0.10.0 or later");
+    insta::assert_snapshot!(said(|versions| versions.behind = vec!["w2 (gossipd 0.3.0)".into()]), @"two or more versions behind this node: w2 (gossipd 0.3.0); only neighbouring versions are tested together, so features may fail there: upgrade gossipd and gossipd-services there, one version after the other, to 0.11.0 or later");
     insta::assert_snapshot!(said(|versions| versions.refusal = Some("use gossipd 0.9.0".to_owned())), @"a member refuses the requests of this node: use gossipd 0.9.0: install that version here");
 }
 

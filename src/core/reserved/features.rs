@@ -24,7 +24,7 @@ impl Feature {
     /// The first protocol, version and agent with the feature. 0: the feature needs nothing of that program.
     const fn first(self) -> (u8, [u32; 2], u16) {
         match self {
-            Self::Neighbour => (5, [0, 10], 8),
+            Self::Neighbour => (6, [0, 11], 11),
         }
     }
 
