@@ -4,10 +4,6 @@
 //! - It reads the kernel's table of sockets, once for all endpoints, and opens no connection.
 //! - A port on which no server has listened is left alone, as a firewall rule may lead it elsewhere.
 //! - It enables only an endpoint that it has taken out itself. A label shows that ([`is_only_silent`]).
-//!
-//! # Other versions
-//! A daemon without the watch would never enable such an endpoint again. So the disk gets it as enabled when the daemon stops
-//! ([`last_writes`]), and the next start takes it out again before any reader sees it ([`PortWatch::first_writes`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -283,18 +279,6 @@ impl Silences {
     fn has_recent(&self, now: Instant) -> bool {
         self.since.values().any(|since| now - *since < STARTING_MAX)
     }
-}
-
-/// Enables the endpoints that only the watch has taken out. These writes go to the disk, and to no reader.
-pub(super) fn last_writes(node: &Node) -> Vec<Write> {
-    let own = node.drafted().endpoints_of(node.identity().id);
-    let enabled = own.filter_map(|(name, body)| {
-        let mut endpoint = body.endpoint().ok().filter(is_out)?;
-        endpoint.state = EndpointState::Enabled;
-        Failure::set(&mut endpoint.labels, None);
-        Some(Write::Set { network: name.network, endpoints: vec![(name.id, Some(endpoint))] })
-    });
-    enabled.collect()
 }
 
 #[cfg(test)]

@@ -207,15 +207,8 @@ fn released_version_strands_no_watched_endpoint_and_keeps_a_disabled_one_disable
     node.terminate();
     node.set_programs(&released);
     node.start();
-    // When this entry is there, the released version has read the file.
-    write_file(
-        &node,
-        &["file", "off", "new"]
-            .iter()
-            .zip([1, 2, 0])
-            .map(|(name, at)| entry(name, &servers[at], ""))
-            .collect::<String>(),
-    );
-    wait_for_state(&node, "new", "enabled");
-    assert_eq!(["added", "file", "off"].map(|task| state(&node, task)), ["enabled", "enabled", "disabled"]);
+    assert_eq!(["added", "file", "off"].map(|task| state(&node, task)), ["unhealthy", "unhealthy", "disabled"]);
+    servers.iter_mut().for_each(Server::listen);
+    ["added", "file"].iter().for_each(|task| wait_for_state(&node, task, "enabled"));
+    assert_eq!(state(&node, "off"), "disabled");
 }

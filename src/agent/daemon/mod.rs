@@ -58,7 +58,7 @@ use super::net::addresses::{
 use super::net::seeds;
 use super::net::sockets::{BindError, Sockets};
 use super::net::tcp::Connection;
-use super::port_watch::{self, PortWatch};
+use super::port_watch::PortWatch;
 use super::programs::calls;
 use super::programs::reports::ProgramReports;
 use super::programs::services_data;
@@ -708,7 +708,6 @@ impl Daemon {
             event_log: Arc::clone(&event_log),
             removed: self.removed.clone(),
             first_writes: ports.first_writes(driver.node()),
-            last_writes: port_watch::last_writes,
         };
         let (core, core_task) = protocol_task::spawn(driver, env, forming.is_some(), stopped.clone());
         let shared: SharedAddresses = Arc::new(Mutex::new(addresses));

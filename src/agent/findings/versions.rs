@@ -101,10 +101,11 @@ mod tests {
 
     #[test]
     fn node_is_behind_if_its_daemon_or_its_agent_is_from_before_the_version_before() {
-        let named =
-            [("0.11.0", Some(11)), ("0.12.0", None), ("0.10.0", Some(8)), ("0.11.0", Some(8))].map(|(version, agent)| {
+        let named = [("0.11.0", Some(11)), ("0.12.0", None), ("0.10.0", Some(8)), ("0.11.0", Some(8))].map(
+            |(version, agent)| {
                 behind("w2", Programs { protocol: Some(6), version: Some(version), agent }).unwrap_or_default()
-            });
+            },
+        );
         assert_eq!(named, ["", "", "w2 (gossipd 0.10.0)", "w2 (gossipd-services 0.8)"]);
     }
 

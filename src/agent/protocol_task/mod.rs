@@ -30,7 +30,7 @@ use std::time::Instant;
 
 use gossipd_core::driver::{Action, Driver, Outgoing, Requesters};
 use gossipd_core::node::RpcError;
-use gossipd_core::node::{Node, Write};
+use gossipd_core::node::Write;
 use gossipd_core::record::ClusterId;
 use gossipd_core::record::spec::SpecEntry;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -81,8 +81,6 @@ pub(super) struct TaskEnv {
     pub removed: mpsc::Sender<Arc<SpecEntry>>,
     /// Writes that come before the first reader or member is served.
     pub first_writes: Vec<Write>,
-    /// Makes the writes that go to the disk when the task ends. No reader or member gets them from this process.
-    pub last_writes: fn(&Node) -> Vec<Write>,
 }
 
 /// Starts the task. `is_forming`: see [`CoreProgress::is_forming`]. The task ends when `stop` becomes true or its sender is dropped.
@@ -151,7 +149,6 @@ struct Task {
     timer_deferral: TimerDeferral,
     removed: mpsc::Sender<Arc<SpecEntry>>,
     first_writes: Vec<Write>,
-    last_writes: fn(&Node) -> Vec<Write>,
 }
 
 impl Task {
@@ -163,7 +160,7 @@ impl Task {
         progress: watch::Sender<CoreProgress>,
         untrusted: Untrusted,
     ) -> Self {
-        let TaskEnv { cluster, clock, udp, tls, state, event_log, removed, first_writes, last_writes } = env;
+        let TaskEnv { cluster, clock, udp, tls, state, event_log, removed, first_writes } = env;
         let rights = watch::Sender::new(());
         let revocations = Revocations { configs: tls, rights: rights.subscribe() };
         Self {
@@ -182,25 +179,19 @@ impl Task {
             progress,
             removed,
             first_writes,
-            last_writes,
         }
     }
 
     /// Puts the attachment to the network `host` in force before the first input, so that programs can write endpoints at once.
     async fn finish_start(&mut self) {
-        let writes = std::mem::take(&mut self.first_writes);
-        self.write_unasked(writes);
-        self.flush();
-        self.await_batch().await;
-        self.flush();
-    }
-
-    fn write_unasked(&mut self, writes: Vec<Write>) {
-        for write in writes {
+        for write in std::mem::take(&mut self.first_writes) {
             if let Err(error) = self.driver.node_mut().handle_write(self.clock.now(), write) {
                 tracing::warn!(%error, "an endpoint keeps its stored state");
             }
         }
+        self.flush();
+        self.await_batch().await;
+        self.flush();
     }
 
     /// Waits until the disk has ended the batch that it has, if any.
@@ -214,8 +205,6 @@ impl Task {
     /// Writes what still waits, before the task ends.
     async fn close(mut self) {
         self.await_batch().await;
-        let writes = (self.last_writes)(self.driver.node());
-        self.write_unasked(writes);
         let Self { driver, mut disk, clock, .. } = self;
         if let Some(batch) = driver.into_last_batch(clock.now()) {
             disk.store(batch);

@@ -148,7 +148,7 @@ impl EndpointStore {
     ) -> Result<Outcome, WriteError> {
         let name = EndpointName { network, owner: self.me, id };
         let mut endpoint = self.endpoint(name).ok_or(WriteError::NoEndpoint(id))?;
-        // After a downgrade, 0.10.0 would take this label for a change of the endpoint's file, and enable the endpoint again.
+        // The label says why an endpoint is unhealthy, so it ends with that state.
         if state != EndpointState::Unhealthy {
             endpoint.labels.remove(SILENCE_LABEL);
         }
