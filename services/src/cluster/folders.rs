@@ -31,9 +31,6 @@ impl Tables {
 
     /// The same by the records of the machines alone.
     pub(crate) fn recorded_folders(&self, document: &Document, paths: &Paths<'_>) -> Folders {
-        if !self.knows_singletons() {
-            return Folders::default();
-        }
         let has_ended = |name: &str| {
             let service = self.services.find(name).filter(|service| service.name == name);
             service.is_none_or(|service| service.spec.mode == Mode::Replicated(0))

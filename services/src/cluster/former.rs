@@ -17,7 +17,6 @@ impl Tables {
             && restarts(&service.spec)
             && self.tasks.of_service(&service.id).any(|task| task.record.version < service.version)
             && self.past(service).updated_ms.is_none()
-            && self.knows_singletons()
     }
 
     /// The previous spec as a service of its own, and what its tasks [run](crate::model::record::TaskRecord::runs). None: no slot can go

@@ -362,9 +362,7 @@ impl Tables {
         let members = members.filter(|member| encrypting.as_ref().is_none_or(|nodes| nodes.contains(&member.id)));
         let (spec, reaching) = self.resolve(document);
         let mut service = planned_service(&document.id, Version::of(document), &spec, members);
-        if self.knows_singletons() {
-            add_singleton_rules(&mut service, &spec, Version::of(document));
-        }
+        add_singleton_rules(&mut service, &spec, Version::of(document));
         if spec.has_host_port() {
             let others = self.services.all().filter(|other| other.id != document.id);
             service.rival_ports = others.flat_map(|other| other.spec.host_ports()).collect();
@@ -545,46 +543,6 @@ impl SharedTables {
                     self.interrupt();
                 }
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    #[test]
-    fn agent_with_earlier_rules_counts_until_its_node_has_left() {
-        let id = |n: u8| NodeId::from_bytes([n; 16]);
-        let member = |n: u8, status: &str, agent: Option<u16>| {
-            json!({ "id": id(n), "address": "10.130.0.1:7946", "status": status, "since": "", "incarnation": 0, "self": n == 1,
-                "generation": 0, "labels": {}, "degraded": [], "services_agent": agent })
-        };
-        let knows_rules = |others: &[Value]| {
-            let members = others.iter().cloned().chain([member(1, "ready", Some(11))]);
-            let tables = SharedTables::new();
-            tables.apply(&Update::Snapshot {
-                revision: 1,
-                members: members.map(|member| serde_json::from_value(member).unwrap()).collect(),
-                specs: Vec::new(),
-                networks: Vec::new(),
-                endpoints: Vec::new(),
-                conflicts: Vec::new(),
-            });
-            tables.snapshot().knows_singletons()
-        };
-        for (status, agent, expected) in [
-            ("ready", None, true),
-            ("down", Some(11), true),
-            ("ready", Some(8), false),
-            ("down", Some(8), false),
-            ("left", Some(8), true),
-        ] {
-            assert_eq!(knows_rules(&[member(2, status, agent)]), expected, "{status} {agent:?}");
         }
     }
 }

@@ -99,10 +99,9 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     // Only an agent that runs ends what it has announced.
     let is_heard = |node: &NodeId| nodes.get(node).is_some_and(|node| node.is_worker && node.down_since_ms.is_none());
     let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
-    let knows_surveys = tables.knows_singletons();
     let late = heard.clone().filter(|(_, announcement)| !announcement.unlisted.is_empty());
     let unlisted = late.map(|(node, announcement)| (*node, announcement.unlisted.clone())).collect();
-    let surveyed = heard.clone().filter(|_| knows_surveys).map(|(node, announcement)| {
+    let surveyed = heard.clone().map(|(node, announcement)| {
         let is_present =
             |id: &str, index: u64| tables.services.with_id(id).is_some_and(|service| service.index == index);
         let present = announcement.surveyed.iter().filter(|(id, index)| is_present(id, **index));

@@ -125,8 +125,6 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
             write_line(&mut stream, &Kept::Hashes(kept)).await
         }
         AgentRequest::Handover(node) => {
-            // Without any answer, the daemon of 0.10.0 would let the manager go if this agent ends meanwhile.
-            stream.write_all(b"\n").await?;
             api.writes.manager().await?;
             let checked = keepers::check_handover(&api.client, &api.tables, node).await;
             write_verdict(&mut stream, checked).await

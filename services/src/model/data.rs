@@ -26,7 +26,6 @@ pub(crate) struct Data {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) signal: Option<String>,
     /// The task is the only writer of shared data, so it gets that signal when its node has been without contact for so many seconds.
-    /// gossipd 0.10.0 neither writes nor reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fence_s: Option<u64>,
 }

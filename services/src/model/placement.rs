@@ -100,9 +100,12 @@ fn label<'a>(key: &str, member: &'a Member, rules: Rules) -> Option<&'a String> 
     }
 }
 
+/// The number of a member that tells none, as it runs no agent.
+pub(crate) const NO_AGENT: u16 = 1;
+
 /// The number of a node's agent.
 pub(crate) fn agent(member: &Member) -> u16 {
-    member.services_agent.unwrap_or(1)
+    member.services_agent.unwrap_or(NO_AGENT)
 }
 
 /// Where the tasks of a service may run.

@@ -160,7 +160,7 @@ pub(crate) fn planned_service<'a>(
     }
 }
 
-/// Adds the rules that apply once all agents know [singletons](crate::model::singleton).
+/// Adds the rules for [singletons](crate::model::singleton).
 pub(crate) fn add_singleton_rules(service: &mut Service, spec: &ServiceSpec, version: Version) {
     service.runs_alone = spec.runs_alone();
     service.drain_stops_first = spec.asks_to_stop_first();

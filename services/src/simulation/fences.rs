@@ -8,7 +8,6 @@ use super::life::Fault;
 use super::story::wait;
 use super::trial::{DRAIN, Trial, assert_fails_with, trial};
 use crate::model::mutants::Mutant;
-use crate::model::singleton::SINGLETON_AGENT;
 
 impl Trial {
     /// Starts one task on a machine. Each machine may run the next task.
@@ -180,21 +179,5 @@ fn nodes_that_have_forgotten_the_writer_in_a_reboot_still_wait_for_it() {
         assert_eq!(db.starts(), 0);
         wait(12).await;
         assert_ne!(db.place(), 2);
-    });
-}
-
-#[test]
-fn running_writer_is_fenced_only_after_the_upgrade_of_the_last_agent() {
-    trial(1, [3, 3], "folder", async |mut db| {
-        db.world.change_members(|_, member| member.services_agent = Some(SINGLETON_AGENT - 1));
-        db.start_on(2).await;
-        db.world.have(2, Fault::Partition, 17).await;
-        db.world.change_members(|_, member| member.services_agent = Some(SINGLETON_AGENT));
-        wait(10).await;
-        db.assert_undisturbed("the upgrade");
-
-        db.world.begin(2, Fault::Partition);
-        wait(17).await;
-        assert_eq!(db.load([2]), 0);
     });
 }

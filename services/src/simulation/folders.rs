@@ -12,7 +12,6 @@ use super::story::{tell, wait};
 use super::trial::DRAIN;
 use super::{Shared, World};
 use crate::cli::volumes::table;
-use crate::model::protocol::AGENT_NUMBER;
 use crate::model::volumes::folders::Kind;
 
 pub(super) const PATH: &str = "/srv/db";
@@ -268,25 +267,14 @@ fn renamed_singleton_starts_on_the_folder_of_the_removed_service() {
 }
 
 #[test]
-fn upgrade_records_the_running_task_and_neither_restarts_nor_moves_it() {
+fn running_task_without_a_record_of_its_folder_gets_one_and_neither_restarts_nor_moves() {
     tell([3, 3], async |world, _| {
-        world.change_members(|machine, member| {
-            member.services_agent = Some(if machine == 0 { 8 } else { AGENT_NUMBER })
-        });
-        let (first, _, _) = world.start_db(&db()).await;
-        world.begin(first, DRAIN);
-        wait(10).await;
-        world.end(first, DRAIN);
-        let home = world.place(DB).await;
-        assert_ne!(home, first, "the former rules hold until the last agent is upgraded");
-
-        // An agent of 0.10.0 has no records of folders.
+        let (home, _, _) = world.start_db(&db()).await;
         world.begin(home, Fault::Agent);
         world.drop_folder_records(home).await;
-        world.change_members(|_, member| member.services_agent = Some(AGENT_NUMBER));
         world.end(home, Fault::Agent);
         wait(20).await;
-        assert_eq!((world.places(DB), world.starts()), (vec![home], 2));
+        assert_eq!((world.places(DB), world.starts()), (vec![home], 1));
         world.begin(home, Fault::PowerCut);
         wait(45).await;
         assert_eq!(world.places(DB), [0; 0]);
@@ -294,7 +282,7 @@ fn upgrade_records_the_running_task_and_neither_restarts_nor_moves_it() {
 }
 
 impl Shared {
-    /// Lets a machine announce itself as gossipd 0.10.0 does. Its agent is stopped.
+    /// Lets a machine announce itself without folders. Its agent is stopped.
     async fn drop_folder_records(&self, machine: usize) {
         let operator = self.operator((machine + 1) % 3).unwrap();
         let mut told = operator.api.tables.snapshot().volumes.announcements[&super::node_id(machine)].clone();

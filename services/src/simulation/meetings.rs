@@ -90,7 +90,7 @@ async fn scale_during(world: &Shared, first: &Operator, removal: impl Future<Out
     world.apart(async { tokio::join!(removal, scale) }).await;
 }
 
-/// A removal needs several writes if it has many pieces, or comes from a manager with 0.10.0.
+/// A removal needs several writes if it has many pieces.
 async fn removal_in_steps_meets_scale(world: &Shared, first: Operator, _: Operator) {
     let delete = |name: &str| {
         world.lock().machines[MACHINES - 1].gossipd.write_register(name, RegisterRequest::default()).unwrap();

@@ -13,10 +13,8 @@ use super::life::Fault;
 use super::story::wait;
 use super::trial::{BROKEN, DRAIN, Trial, assert_fails_with, trial};
 use super::{Machine, Shared, World};
-use crate::cluster::SharedTables;
 use crate::docker_api::http::Request;
 use crate::model::mutants::Mutant;
-use crate::model::singleton::SINGLETON_AGENT;
 
 /// How long all machines have to be well until a second task has been noticed and stopped.
 const NOTICE: Duration = Duration::from_secs(6);
@@ -26,8 +24,7 @@ impl World {
     pub(super) fn second_task_of_singleton(&mut self) -> Option<String> {
         let is_well = |Machine { gossipd, dockerd, agent, is_cut_off, side, .. }: &Machine| {
             let is_heard = gossipd.is_running && !gossipd.is_full && !gossipd.is_slow && !is_cut_off && *side == 0;
-            let knows_rules = |(_, tables): &(_, SharedTables)| tables.snapshot().knows_singletons();
-            is_heard && agent.as_ref().is_some_and(knows_rules) && dockerd.condition == Condition::Works
+            is_heard && agent.is_some() && dockerd.condition == Condition::Works
         };
         if !self.machines.iter().all(is_well) {
             self.well_since = Instant::now();
@@ -227,28 +224,6 @@ fn singleton_without_data_fails_over_to_the_survivor_of_two_managers_and_sooner_
             web.assert_whole();
         });
     }
-}
-
-#[test]
-fn rules_for_singletons_wait_for_the_last_agent_and_then_move_no_task() {
-    trial(1, [3, 3], "web", async |mut web| {
-        let set_last_agent = |web: &Trial, number| {
-            web.world.change_members(|machine, member| {
-                member.services_agent = Some(if machine == 2 { number } else { SINGLETON_AGENT });
-            });
-        };
-        set_last_agent(&web, SINGLETON_AGENT - 1);
-        web.stop_slowly();
-        web.start(1).await;
-        assert_eq!(web.overlaps().await, [2, 2, 2]);
-
-        (0..3).for_each(|machine| web.world.end(machine, DRAIN));
-        web.reset();
-        set_last_agent(&web, SINGLETON_AGENT);
-        wait(20).await;
-        assert_eq!((web.fewest(), web.starts()), (1, 0));
-        assert_eq!(web.overlaps().await, [1, 1, 1]);
-    });
 }
 
 #[test]

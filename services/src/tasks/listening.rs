@@ -65,7 +65,7 @@ impl TaskContainer {
         let tables = self.access.tables.snapshot();
         let service = tables.services.with_id(&self.service.id);
         // No other task answers in the place of a singleton, so a wait could only extend its gap.
-        if service.is_none_or(|service| service.spec.is_job() || tables.runs_alone(service)) {
+        if service.is_none_or(|service| service.spec.is_job() || service.spec.runs_alone()) {
             return BTreeSet::new();
         }
 

@@ -70,8 +70,6 @@ fn common_source(
             (MountKind::RemoteVolume, _) | (MountKind::Bind, Some(Kind::Network | Kind::Foreign)) => true,
             // Many services mount `/etc/localtime` without `:ro`.
             (MountKind::Bind, Some(Kind::NoFolder)) => return None,
-            // An earlier agent does not tell a folder from such a file.
-            (MountKind::Bind, None) if !tables.knows_singletons() => return None,
             (MountKind::Bind, _) => running.has_shared_volumes() || new.has_shared_volumes(),
         };
         let mut nodes = tables.members.iter().filter(is_eligible).filter(|member| is_shared || member.id == task.node);

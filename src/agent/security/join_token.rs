@@ -100,8 +100,8 @@ impl FromStr for Token {
     }
 }
 
-/// How the text of [`Refusal::Unknown`] begins. It is part of the wire format: a manager of 0.10.0 refuses with a text only, and a joiner
-/// of that version reads no other reply.
+/// How the text of [`Refusal::Unknown`] begins. It is part of the wire format: a manager refuses with a text only, and joiners of
+/// 0.11.0 match it, too.
 const UNKNOWN: &str = "join token is not valid";
 
 impl Refusal {

@@ -123,7 +123,7 @@ mod tests {
         }
     }
 
-    /// Nodes of 0.10.0 sign and verify with ring.
+    /// Stored entries have signatures that ring has made.
     #[test]
     fn signatures_are_those_of_ring() {
         for n in 0..=u8::MAX {

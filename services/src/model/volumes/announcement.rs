@@ -62,8 +62,7 @@ pub(crate) struct Announcement {
     /// Volumes that may have data, and that `machine` lacks or has as empty, as the engine is late with its list.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unlisted: BTreeSet<String>,
-    /// The services that write a volume which is empty here: their indexes when the agent last looked into it, by their ids. gossipd 0.10.0
-    /// neither writes nor reads them.
+    /// The services that write a volume which is empty here: their indexes when the agent last looked into it, by their ids.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) surveyed: BTreeMap<String, u64>,
 }

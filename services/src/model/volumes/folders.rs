@@ -1,7 +1,6 @@
 //! The folders of the host that [singletons](crate::model::singleton) write, as one machine has them. Pure.
 //!
-//! They are apart from the named volumes, as few rules of volumes apply to them. gossipd 0.10.0 ignores them, and drops those of its own
-//! machine. After the next upgrade, the running tasks are recorded again.
+//! They are apart from the named volumes, as few rules of volumes apply to them.
 
 use std::ops::Not;
 use std::path::{Path, PathBuf};

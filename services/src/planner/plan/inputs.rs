@@ -217,7 +217,7 @@ pub(crate) struct Task {
     pub(crate) has_container: bool,
     /// See [`TaskRecord::may_have_run`].
     pub(crate) may_have_run: bool,
-    /// No update has stopped it, so its slot may start its spec again. gossipd 0.10.0 does not tell.
+    /// No update has stopped it, so its slot may start its spec again.
     pub(crate) may_return: bool,
     /// It has the [former spec](Former), and was created while the update was held up.
     pub(crate) is_fallback: bool,

@@ -7,7 +7,7 @@ use gossipd::record::NodeId;
 use super::{Action, EXCLUSIVE_GRACE_MS, Node, Planner, Service, Task, View};
 use crate::model::data::Data;
 use crate::model::mutants::Mutant;
-use crate::model::singleton::SINGLETON_AGENT;
+use crate::model::placement::NO_AGENT;
 use crate::model::task::State;
 use crate::model::volumes::folders::SLOT;
 use crate::model::volumes::lines::Fate;
@@ -182,7 +182,7 @@ impl Planner<'_> {
         let Self { view, service, .. } = self;
         let Some(within_ms) = service.fenced_within_ms else { return false };
         view.nodes.iter().any(|(id, node)| {
-            let is_unknown = node.down_since_ms.is_some() && !node.has_announced && node.agent >= SINGLETON_AGENT;
+            let is_unknown = node.down_since_ms.is_some() && !node.has_announced && node.agent > NO_AGENT;
             is_unknown && service.eligible.contains(id) && view.was_up(*id, within_ms)
         })
     }

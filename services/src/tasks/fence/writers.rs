@@ -1,7 +1,5 @@
 //! The tasks of this node that the fence may have to stop. They are stored in the file `fence.json` of the state directory, as the next
 //! process of the agent may find no gossipd. The modification time of the file is that of the last contact.
-//!
-//! gossipd 0.10.0 does not know the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

@@ -373,7 +373,7 @@ impl Runner {
         let tables = self.own.access.tables.snapshot();
         let spec = &document.spec;
         let stops_first = spec.may_run_alone_again() || reason == Reason::Moved && spec.asks_to_stop_first();
-        tables.allows_two_on_node(document) && !(stops_first && tables.knows_singletons())
+        tables.allows_two_on_node(document) && !stops_first
     }
 
     /// Carries out an action. A reason against it belongs into the planner, unless an earlier action of the same pass is that reason.

@@ -186,7 +186,7 @@ impl OwnTasks {
             let document = tables.services.with_id(&service.id).and_then(|present| spec_of(&tables, present, &record));
             if let Some(document) = document.as_ref().filter(|_| record.state.is_live()) {
                 record.host_ports = document.spec.host_ports();
-                // gossipd 0.10.0 writes neither.
+                // A record that gossipd 0.10.0 has stored has neither.
                 record.may_return |= record.state == State::Running && task.is_enabled;
                 record.networks = record.networks.or_else(|| TaskNetworks::of(&document.spec.membership));
             }
@@ -261,7 +261,7 @@ impl OwnTasks {
     pub(super) fn holds_slot(&self, id: &str) -> bool {
         let tables = self.access.tables.snapshot();
         let document = self.get(id).and_then(|own| tables.services.find(&own.service.id));
-        self.has_data(id) || document.is_some_and(|document| tables.runs_alone(document))
+        self.has_data(id) || document.is_some_and(|document| document.spec.runs_alone())
     }
 
     /// Whether the slot of a task has a live task of a later version.
@@ -308,9 +308,7 @@ impl OwnTasks {
         let resolved = tables.resolved(document);
         let mut data = Data { folders: resolved.data(rules, &names).folders, ..document.spec.data(rules, &names) };
         // Even with `start-first`, a new service on these folders has to wait for the end of this task.
-        if tables.knows_singletons() {
-            data.add_folders(resolved.sole_folders(rules, &names));
-        }
+        data.add_folders(resolved.sole_folders(rules, &names));
         if tables.is_fenced(document) {
             data.fence_s = Some(self.restart_grace_s + FENCE_DELAY_S);
         }
@@ -601,7 +599,7 @@ impl OwnTasks {
     }
 
     /// Adds the volumes that have turned out to be shared to the folders of the running tasks, and notes whether these are fenced. A
-    /// scale or the upgrade of the last agent changes that without a new task.
+    /// scale changes that without a new task.
     pub(super) async fn note_shared_data(&mut self) -> Result<()> {
         let tables = self.access.tables.snapshot();
         for id in self.idle(|own| own.record.state == State::Running) {

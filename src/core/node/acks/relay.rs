@@ -17,7 +17,7 @@ use crate::node::parts::Parts;
 use crate::node::time::Now;
 use crate::record::{NodeId, Status};
 use crate::wire::evidence::Signature;
-use crate::wire::relayed_ack::{PROTOCOL, Question, RelayedAck, SPECS_MAX, Subject, Ticket};
+use crate::wire::relayed_ack::{Question, RelayedAck, SPECS_MAX, Subject, Ticket};
 
 /// If more members are late, the cause is not their links.
 const LATE_MAX: usize = 8;
@@ -45,12 +45,8 @@ impl Relayed {
     }
 }
 
-fn understands(member: &MemberRef<'_>) -> bool {
-    member.protocol() >= PROTOCOL
-}
-
 fn send(core: &mut Context, members: &MemberList, to: NodeId, message: &RelayedAck) {
-    let Some(member) = members.get(to).filter(understands) else { return };
+    let Some(member) = members.get(to) else { return };
     let mut writer = core.writer();
     writer.relayed_ack(message);
     core.send(member.swim.identity, PacketKind::Acks, writer);
@@ -76,7 +72,7 @@ impl Acks {
         let is_late = wait.retry == RETRY_MAX && missing <= LATE_MAX;
         let is_target = |id: &NodeId| {
             (is_late || members.is_unreached(*id))
-                && members.get(*id).is_some_and(|member| member.status == Status::Ready && understands(&member))
+                && members.get(*id).is_some_and(|member| member.status == Status::Ready)
         };
         let targets: Vec<_> = round.iter().copied().filter(is_target).collect();
         if targets.is_empty() {
@@ -85,11 +81,7 @@ impl Acks {
 
         let can_relay = |member: &MemberRef<'_>| {
             let id = member.swim.identity.id;
-            member.status == Status::Ready
-                && understands(member)
-                && !member.tcp_only
-                && !members.is_unreached(id)
-                && !targets.contains(&id)
+            member.status == Status::Ready && !member.tcp_only && !members.is_unreached(id) && !targets.contains(&id)
         };
         let candidates: Vec<Identity> = members.iter().filter(can_relay).map(|member| member.swim.identity).collect();
         let proven = self.last_relay.filter(|last| candidates.iter().any(|relay| relay.id == *last));
