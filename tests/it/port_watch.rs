@@ -212,3 +212,16 @@ fn released_version_strands_no_watched_endpoint_and_keeps_a_disabled_one_disable
     ["added", "file"].iter().for_each(|task| wait_for_state(&node, task, "enabled"));
     assert_eq!(state(&node, "off"), "disabled");
 }
+
+#[test]
+fn templates_and_targets_get_only_the_labels_that_the_user_has_set() {
+    let node = manager();
+    node.ctl(&["endpoint", "add", "web", "--port", "80", "--label", "env=prod"]).ok();
+    let template = node.dir().join("labels.j2");
+    fs::write(&template, "{{ services[0].endpoints[0].labels | tojson }}").unwrap();
+    let text = node.ctl(&["render", "--template", template.to_str().unwrap(), "--output", "-", "--once"]).ok();
+    assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), json!({"env": "prod"}));
+
+    let targets = node.get("/v1/discovery/prometheus?service=web").body;
+    assert!(targets.contains("endpoint_label_env") && !targets.contains("endpoint_label_gossipd"), "{targets}");
+}

@@ -13,7 +13,7 @@ use gossipd_core::node::Node;
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::spec::{SpecEntry, SpecValue};
 use gossipd_core::record::{NodeId, Status};
-use gossipd_core::reserved::{SERVICES, TASK_LABEL};
+use gossipd_core::reserved::{SERVICES, TASK_LABEL, exported_labels};
 use gossipd_core::traffic::{Scraped, own_first, scrape_targets};
 
 use super::extract::{App, Json, Params, parse_list};
@@ -131,7 +131,7 @@ fn of_endpoint(endpoint: &Endpoint, owner: &Member, port: Option<u16>) -> Promet
     labels.insert(meta("endpoint_state"), endpoint.state.word().to_owned());
     labels.extend(endpoint.task.clone().map(|task| (meta("task"), task)));
     // The targets are also served on TCP, to any client.
-    let mut own = endpoint.labels.clone();
+    let mut own = exported_labels(&endpoint.labels);
     hide_hashes(&mut own);
     labels.extend(own.into_iter().map(|(key, value)| (meta_label("endpoint_label", &key), value)));
     let addr = endpoint.addresses.first().map(|cidr| cidr.addr);

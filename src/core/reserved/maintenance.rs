@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::names::{FILE_LABEL, MONITOR_LABEL, NOTE_TASK_PREFIX, REGISTERED_LABEL, TASK_LABEL};
+use super::names::{FILE_LABEL, MONITOR_LABEL, NOTE_TASK_PREFIX, REGISTERED_LABEL, TASK_LABEL, WATCH_LABEL};
 use crate::record::NodeId;
 use crate::record::network::{EndpointId, NetworkId};
 
@@ -15,7 +15,7 @@ type Labels = BTreeMap<String, String>;
 
 /// The value of `--check` and of the key `check` that turns the watch of a port off. It is never stored.
 pub const NO_CHECK: &str = "none";
-/// The value of [`WATCH_LABEL`](super::WATCH_LABEL).
+/// The value of [`WATCH_LABEL`].
 pub const WATCH_PORT: &str = "port";
 
 /// How `gossipctl endpoint add` has registered an endpoint: the value of [`REGISTERED_LABEL`].
@@ -49,6 +49,15 @@ impl Registered {
 /// Whether an endpoint comes from `gossipctl endpoint add` or from the services directory. No scheduler moves it.
 pub fn is_registered(labels: &Labels) -> bool {
     labels.contains_key(REGISTERED_LABEL) || labels.contains_key(FILE_LABEL)
+}
+
+/// The labels that other programs get, in templates and as Prometheus' targets. Those that `gossipctl endpoint add` sets for itself
+/// are left out: a template may pass all labels on to a program that refuses such names.
+pub fn exported_labels(labels: &Labels) -> Labels {
+    let mut exported = labels.clone();
+    exported.remove(REGISTERED_LABEL);
+    exported.remove(WATCH_LABEL);
+    exported
 }
 
 /// Whether a running `gossipctl endpoint add` holds an endpoint, which therefore vanishes during a restart.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL};
+use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL, exported_labels};
 use gossipd_core::traffic::{Scraped, scrape_targets};
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
@@ -250,7 +250,7 @@ fn with_irreplaceable_first(
 fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView> {
     let task = endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string());
     let Some(cidr) = endpoint.cidrs().next() else { return Vec::new() };
-    let labels = Labels::of(&endpoint.labels);
+    let labels = Labels::of(&exported_labels(&endpoint.labels));
     let view = |port: &Port| EndpointView {
         address: cidr.addr,
         port: port.at(cidr.addr, Some(owner)),
