@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 use crate::api::{Endpoint, Finding, FindingCode, Severity};
 use crate::processes;
-use crate::record::network::PublishMode;
+use crate::record::network::{Cidr, PublishMode};
 
 /// Timeout of `ufw status`.
 const UFW_DEADLINE: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub(crate) async fn blocked_services(own: &[Endpoint]) -> Vec<Finding> {
         for ip in endpoint.cidrs().map(|cidr| cidr.addr).filter(|ip| !ip.is_loopback()) {
             let Some(interface) = interface_of(ip) else { continue };
             for port in endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host) {
-                wanted.insert((&service.name, port.published, port.protocol.word(), interface.clone(), ip.is_ipv6()));
+                wanted.insert((&service.name, port.published, port.protocol.word(), interface.clone(), ip));
             }
         }
     }
@@ -50,8 +50,8 @@ pub(crate) async fn blocked_services(own: &[Endpoint]) -> Vec<Finding> {
     let Some(status) = status().await else { return Vec::new() };
 
     let mut findings = Vec::new();
-    for (service, port, protocol, interface, is_v6) in wanted {
-        if allows(&status, Packet { port, protocol, interface: &interface, is_v6 }) || is_published_by_docker(port) {
+    for (service, port, protocol, interface, to) in wanted {
+        if allows(&status, Packet { port, protocol, interface: &interface, to }) || is_published_by_docker(port) {
             continue;
         }
         findings.push(Finding {
@@ -91,7 +91,8 @@ pub(crate) struct Packet<'a> {
     pub(crate) port: u16,
     pub(crate) protocol: &'a str,
     pub(crate) interface: &'a str,
-    pub(crate) is_v6: bool,
+    /// The address of this machine that it is sent to.
+    pub(crate) to: IpAddr,
 }
 
 /// Whether ufw allows the packet, according to `ufw status verbose`: the first matching rule applies, else the default
@@ -102,8 +103,7 @@ pub(crate) fn allows(status: &str, packet: Packet<'_>) -> bool {
     }
     for line in status.lines() {
         let Some((to, action, from)) = parse_rule(line) else { continue };
-        let is_v6 = to.contains("(v6)") || from.contains("(v6)");
-        if is_v6 != packet.is_v6 || !rule_matches(to, packet) {
+        if is_v6(to, from) != packet.to.is_ipv6() || !rule_matches(to, packet) {
             continue;
         }
         match action {
@@ -120,26 +120,53 @@ pub(crate) fn allows(status: &str, packet: Packet<'_>) -> bool {
 fn parse_rule(line: &str) -> Option<(&str, &str, &str)> {
     ["ALLOW", "LIMIT", "DENY", "REJECT"].into_iter().find_map(|action| {
         let (to, rest) = line.split_once(&format!(" {action} "))?;
-        let from = rest.trim_start();
+        let from = rest.split_once(" #").map_or(rest, |(from, _comment)| from).trim_start();
         (!from.starts_with("OUT") && !from.starts_with("FWD"))
             .then(|| (to, action, from.strip_prefix("IN").unwrap_or(from)))
     })
 }
 
-/// Whether the first column of a rule matches the packet.
-fn rule_matches(to: &str, Packet { port, protocol, interface, .. }: Packet<'_>) -> bool {
-    let (to, on) = to.split_once(" on ").map_or((to, None), |(to, on)| (to, Some(on.trim())));
+/// A word of a rule without its protocol, and that protocol: `80/tcp`, `10.0.0.0/8/udp`.
+fn split_protocol(word: &str) -> (&str, Option<&str>) {
+    match word.rsplit_once('/') {
+        Some((rest, protocol)) if protocol.starts_with(char::is_alphabetic) => (rest, Some(protocol)),
+        _ => (word, None),
+    }
+}
+
+/// The address or the subnet that a word of a rule names.
+fn subnet(word: &str) -> Option<Cidr> {
+    let (text, _) = split_protocol(word);
+    match text.split_once('/') {
+        Some((addr, prefix)) => Some(Cidr { addr: addr.parse().ok()?, prefix: prefix.parse().ok()? }),
+        None => text.parse().ok().map(Cidr::host),
+    }
+}
+
+/// ufw writes `(v6)` only if a rule names no address.
+fn is_v6(to: &str, from: &str) -> bool {
+    let mut words = to.split_whitespace().chain(from.split_whitespace());
+    words.any(|word| word.starts_with("(v6)") || subnet(word).is_some_and(|subnet| subnet.addr.is_ipv6()))
+}
+
+/// Whether the first column of a rule matches the packet: `[ADDRESS] [PORTS] [(APPLICATION)] [on INTERFACE]`. A rule without ports
+/// has all.
+fn rule_matches(column: &str, Packet { port, protocol, interface, to }: Packet<'_>) -> bool {
+    let (column, on) = column.split_once(" on ").map_or((column, None), |(column, on)| (column, Some(on)));
     if on.is_some_and(|on| on.split_whitespace().next() != Some(interface)) {
         return false;
     }
-    to.split_whitespace().any(|word| {
-        let (ports, of) = word.split_once('/').map_or((word, None), |(ports, of)| (ports, Some(of)));
-        let port_matches = ports == "Anywhere"
-            || ports.split(',').any(|range| {
-                let (low, high) = range.split_once(':').unwrap_or((range, range));
-                matches!((low.parse::<u16>(), high.parse::<u16>()), (Ok(low), Ok(high)) if (low..=high).contains(&port))
-            });
-        port_matches && of.is_none_or(|of| of == protocol)
+    let has_port = |range: &str| {
+        let (low, high) = range.split_once(':').unwrap_or((range, range));
+        matches!((low.parse::<u16>(), high.parse::<u16>()), (Ok(low), Ok(high)) if (low..=high).contains(&port))
+    };
+    column.split_whitespace().take_while(|word| !word.starts_with('(')).all(|word| {
+        let (text, of) = split_protocol(word);
+        let is_met = match subnet(word) {
+            Some(subnet) => subnet.contains(to),
+            None => text == "Anywhere" || text.split(',').any(has_port),
+        };
+        is_met && of.is_none_or(|of| of == protocol)
     })
 }
 
@@ -169,12 +196,12 @@ To                         Action      From
     }
 
     fn udp(interface: &str) -> Packet<'_> {
-        Packet { port: 7946, protocol: "udp", interface, is_v6: false }
+        Packet { port: 7946, protocol: "udp", interface, to: [10, 130, 27, 207].into() }
     }
 
     #[test]
     fn rules_of_the_setup_script_allow_one_interface_only() {
-        let tcp_v6 = Packet { port: 7946, protocol: "tcp", interface: "eth1", is_v6: true };
+        let tcp_v6 = Packet { port: 7946, protocol: "tcp", interface: "eth1", to: "fd00::1".parse().unwrap() };
         assert!(allows(OPEN, udp("eth1")));
         assert!(allows(OPEN, tcp_v6));
         assert!(!allows(OPEN, udp("eth0")));
@@ -198,10 +225,34 @@ To                         Action      From
             ("7946/udp                   ALLOW OUT   Anywhere", false),
             ("7946 DENY IN Anywhere\n7946 ALLOW IN Anywhere", false),
             ("7946 DENY IN 192.0.2.1\n7946 ALLOW IN Anywhere", true),
+            ("10.130.27.207              ALLOW IN    10.130.0.0/16", true),
+            ("10.130.0.0/16 on eth1      ALLOW IN    Anywhere", true),
+            ("10.130.27.207/udp          ALLOW IN    10.130.0.0/16/udp", true),
+            ("10.130.0.0/16/tcp          ALLOW IN    Anywhere", false),
+            ("10.130.27.208              ALLOW IN    10.130.0.0/16", false),
+            ("10.130.27.208 7946/udp     ALLOW IN    Anywhere", false),
+            ("10.130.27.207 22           ALLOW IN    Anywhere", false),
+            ("10.130.27.207 DENY IN Anywhere\n7946 ALLOW IN Anywhere", false),
+            ("7946                       ALLOW IN    fd00::/64", false),
+            ("7946                       ALLOW IN    Anywhere   # not fd00::/64 (v6)", true),
             ("17946/udp                  ALLOW IN    Anywhere", false),
         ];
         for (rules, expected) in rows {
             assert_eq!(allows(&with_rules(rules), udp("eth1")), expected, "{rules}");
+        }
+    }
+
+    #[test]
+    fn rule_with_an_ipv6_address_is_for_ipv6() {
+        let packet = Packet { to: "fd00::1".parse().unwrap(), ..udp("eth1") };
+        for (rule, expected) in [
+            ("7946/udp                   ALLOW IN    fd00::/64", true),
+            ("Anywhere (v6)              ALLOW IN    fd00::/64", true),
+            ("fd00::1                    ALLOW IN    fd00::/64", true),
+            ("fd00::2                    ALLOW IN    fd00::/64", false),
+            ("7946/udp                   ALLOW IN    10.130.0.0/16", false),
+        ] {
+            assert_eq!(allows(&with_rules(rule), packet), expected, "{rule}");
         }
     }
 }

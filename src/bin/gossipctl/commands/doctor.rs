@@ -119,11 +119,14 @@ async fn probe_servers(own: &[Endpoint], findings: &mut Vec<Finding>) {
 
 /// Finding if ufw blocks the gossip port on the advertised interface.
 fn firewall_finding(diagnosis: &Diagnosis, status: &str) -> Option<Finding> {
-    let (address, port) = (diagnosis.node.advertise_addr?.ip(), diagnosis.node.listen_addr?.port());
+    let listen = diagnosis.node.listen_addr?;
+    let port = listen.port();
+    // Behind NAT, packets arrive with the address on which the daemon listens.
+    let address = if listen.ip().is_unspecified() { diagnosis.node.advertise_addr?.ip() } else { listen.ip() };
     let interface = diagnosis.node.interface.as_deref().filter(|_| !address.is_loopback())?;
     let blocked: Vec<_> = ["udp", "tcp"]
         .into_iter()
-        .filter(|protocol| !ufw::allows(status, Packet { port, protocol, interface, is_v6: address.is_ipv6() }))
+        .filter(|protocol| !ufw::allows(status, Packet { port, protocol, interface, to: address }))
         .map(|protocol| format!("{port}/{protocol}"))
         .collect();
     let ports = blocked.join(" and ");
