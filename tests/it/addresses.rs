@@ -415,6 +415,25 @@ fn members_that_start_before_their_interfaces_have_addresses_wait_for_them() {
 
 #[test]
 #[ignore = "needs root and tools"]
+fn manager_at_a_new_address_returns_with_the_advised_command() {
+    let Some([mut manager, worker]) = two_machines() else { return };
+    manager.node.ctl(&["init", "--advertise-addr", "10.130.0.1"]).ok();
+    worker.node.ctl(&["join", "--token", &manager.node.token("worker"), "10.130.0.1"]).ok();
+    wait_all_ready(&[&manager.node, &worker.node]);
+    manager.node.terminate();
+    manager.namespace.sh("ip addr flush dev eth1; ip addr add 10.130.0.11/16 dev eth1");
+    manager.node.start();
+
+    let remedy = finding(&manager.node, FindingCode::AddressMissing).unwrap().remedy;
+    let advice = remedy.split('\'').find(|part| part.starts_with("gossipctl join")).unwrap();
+    let advice = advice.replace("NEW-ADDRESS", "10.130.0.11");
+    manager.node.ctl(&Vec::from_iter(advice.split(' ').skip(1))).ok();
+    wait_for_output(&worker.node, &["members"], "10.130.0.11:7946 Ready");
+    wait_for_output(&manager.node, &["status"], "Findings: none");
+}
+
+#[test]
+#[ignore = "needs root and tools"]
 fn server_on_loopback_is_reported_beside_the_agent_but_not_if_the_operator_routes_to_loopback() {
     let Some([mut machine, _peer]) = two_machines() else { return };
     // The daemon's own metrics are the server.

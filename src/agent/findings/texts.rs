@@ -256,7 +256,10 @@ impl MemberFacts {
             ),
             Code::AddressMissing if !self.address_problems.is_empty() => report(
                 format!("{}: other nodes cannot reach it", self.address_problems.join("; ")),
-                "check the link and the address ('ip address'): this node goes on by itself as soon as both are there",
+                format!(
+                    "check the link and the address ('ip address'): this node goes on by itself as soon as both are there; if this machine has a new address, as after a restore, run 'gossipctl join --advertise-addr NEW-ADDRESS {}' here",
+                    self.advertise
+                ),
             ),
             _ => None,
         }
@@ -335,9 +338,14 @@ impl MemberFacts {
             return report(what, remedy);
         }
         if code == FindingCode::Isolated && self.is_held_down {
+            let remedy = if self.address_problems.is_empty() {
+                "it returns by itself; if this lasts or repeats, run 'gossipctl doctor' here to test whether members reach this node, and check its disk"
+            } else {
+                "it cannot return without its address; see the finding address-missing"
+            };
             return report(
                 "other members list this node as down, and it cannot return yet: its lists of nodes and endpoints may be out of date",
-                "it returns by itself; if this lasts or repeats, run 'gossipctl doctor' here to test whether members reach this node, and check its disk",
+                remedy,
             );
         }
         None
