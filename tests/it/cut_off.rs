@@ -63,3 +63,23 @@ fn survivor_prefers_its_own_endpoints_in_discovery_until_another_node_answers() 
     nodes[1..].iter().for_each(|node| node.signal(Signal::SIGCONT));
     expect("web", 3);
 }
+
+#[test]
+fn survivor_is_no_longer_isolated_when_it_has_removed_all_other_nodes() {
+    let nodes = ["a", "b", "c"].map(Node::started);
+    form_cluster(&nodes);
+    let survivor = &nodes[0];
+    let wait_for_isolation = |wanted: bool| {
+        wait_for(&format!("isolated to be {wanted}"), || {
+            let members = survivor.get("/v1/members").json();
+            if members["isolated_ms"].is_number() == wanted { Ok(()) } else { Err(members.to_string()) }
+        });
+    };
+    nodes[1..].iter().for_each(|node| node.signal(Signal::SIGSTOP));
+    wait_for_isolation(true);
+
+    for name in ["b", "c"] {
+        survivor.ctl(&["node", "rm", "--force", name]).ok();
+    }
+    wait_for_isolation(false);
+}

@@ -772,6 +772,7 @@ impl Node {
             Alarm::AppliedReport => acks.applied_reported(parts, members.list(), now, None),
             Alarm::Heartbeat => {
                 parts.detector.send_heartbeat(parts.core, members.list(), now);
+                parts.detector.end_lone_isolation(parts.core, members.list(), now);
                 members.follow_cut_off(parts, now);
             }
             Alarm::HeartbeatAck(target) => {

@@ -353,6 +353,13 @@ impl Detector {
         }
     }
 
+    /// Ends an isolation when no member is left that could answer, as after the removal of all others.
+    pub(super) fn end_lone_isolation(&mut self, core: &mut Context, members: &MemberList, now: Now) {
+        if self.health.is_isolated() && members.active_count() == 0 {
+            self.reached(core, members, now);
+        }
+    }
+
     // ---- messages ------------------------------------------------------------------------------------------------
 
     /// Another member suspects one that this node has heard within the last cycle of heartbeats. This node tells it at once: gossip
