@@ -13,7 +13,7 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: echo "parts=$(.ci/run parts | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
 

@@ -19,11 +19,11 @@ jobs:
       # on the container's own overlay. The first process collects ended containers.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The tests of upgrades build the released version.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
       - run: rustup component add clippy rustfmt
@@ -37,7 +37,7 @@ jobs:
           for pid in $pids; do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || true; done
           read -r controllers </sys/fs/cgroup/cgroup.controllers
           for controller in $controllers; do echo "+$controller" >/sys/fs/cgroup/cgroup.subtree_control; done
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           # The tools and the builds of .ci/run.
           path: /var/cache/gossipd-ci
