@@ -54,6 +54,17 @@ impl FolderSurvey {
         for path in self.wanted.keys().chain(machine.folders.keys()) {
             let folder = machine.folders.get(path);
             let is_used = folder.is_some_and(|folder| !folder.uses.is_empty());
+            // A look would mount an idle automount, and hang if its file server is dead. The look before a start mounts it.
+            let was_seen_in_use = self.looked.get(path).is_some_and(|(_, was_used)| *was_used);
+            let is_shared = folder.is_some_and(|folder| match folder.kind {
+                Kind::Network => true,
+                Kind::Foreign => is_used && was_seen_in_use && self.wanted.contains_key(path),
+                Kind::Local | Kind::NoFolder | Kind::Unknown => false,
+            });
+            if is_shared {
+                continue;
+            }
+
             let may_fill =
                 folder.is_none_or(|folder| matches!(folder.kind, Kind::Local | Kind::Unknown) && !folder.has_files);
             let is_watched = may_fill && self.wanted.get(path) == Some(&true);
@@ -248,4 +259,31 @@ impl FolderRecorder<'_> {
 fn has_moved_on(tables: &Tables, path: &str, used: &FolderUse) -> bool {
     let last = tables.volumes.machines.last_folder(&used.service, |_, _| path.to_owned());
     last.is_some_and(|last| last.used.stamp > used.stamp && !last.used.is_pending)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::SharedTables;
+
+    #[tokio::test(start_paused = true)]
+    async fn periodic_survey_skips_paths_that_are_known_as_shared() {
+        let tables = SharedTables::new().snapshot();
+        let mut survey = FolderSurvey { read: Some(tables.stamps.all_services), ..FolderSurvey::default() };
+        let mut machine = Machine::default();
+        for (path, kind) in [("/disk", Kind::Local), ("/nfs", Kind::Network), ("/sshfs", Kind::Foreign)] {
+            let folder = machine.folders.entry(path.to_owned()).or_default();
+            folder.set_kind(kind);
+            folder.record("db", 1, false);
+            survey.wanted.insert(path.to_owned(), false);
+        }
+
+        // An idle automount is foreign until the first look in use has mounted it.
+        for expected in [&["/disk", "/sshfs"][..], &["/disk"]] {
+            let due = survey.due(&tables, NodeId::from_bytes([1; 16]), &machine);
+            assert_eq!(Vec::from_iter(due.keys()), expected);
+            survey.seen(&mut machine, &due, &BTreeMap::new());
+            tokio::time::advance(CALM_INTERVAL).await;
+        }
+    }
 }
