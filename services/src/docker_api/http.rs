@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, copy, sink};
 use tokio::time::timeout;
 
 use super::refusal::{Refusal, refuse};
-use crate::engine::images::is_login;
+use crate::engine::logins::is_login;
 use crate::engine::versions::minor;
 use crate::host::http::Head;
 

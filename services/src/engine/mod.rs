@@ -5,7 +5,7 @@
 //! | [`api`] | what the runner needs of an engine: a trait, so that a simulation can stand in |
 //! | [`containers`] | the answers, typed |
 //! | [`request`], [`name_servers`] | the request for the container of a task |
-//! | [`images`], [`network`] | fetching images; the one network of all containers |
+//! | [`images`], [`logins`], [`network`] | fetching images, and the logins for that; the one network of all containers |
 //! | [`guard`] | whether that network needs the agent's protection |
 //! | [`volumes`], [`exports`] | the named volumes, with what the disk says about them; which of them other machines reach |
 //! | [`mounts`], [`block_devices`], [`roots`] | the mounts and the disks of this machine; the folder and the disk behind a volume |
@@ -29,6 +29,7 @@ mod exports;
 mod folders;
 pub(crate) mod guard;
 pub(crate) mod images;
+pub(crate) mod logins;
 pub(crate) mod mounts;
 pub(crate) mod name_servers;
 pub(crate) mod namespace;

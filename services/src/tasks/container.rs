@@ -44,7 +44,7 @@ use crate::blobs::{Reference, secret_text};
 use crate::dns::hidden_names;
 use crate::engine::api::Image;
 use crate::engine::containers::{Container, Health, Phase};
-use crate::engine::images::is_refusal;
+use crate::engine::logins::is_refusal;
 use crate::engine::request::NewContainer;
 use crate::host::addresses::Held;
 use crate::model::document::Document;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::engine::images::is_refusal;
+use crate::engine::logins::is_refusal;
 use crate::model::problem::{Kind, Problem, printable};
 
 /// Longest reason in a report, in characters.
