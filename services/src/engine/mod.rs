@@ -97,6 +97,7 @@ pub(crate) struct Docker {
     pub(crate) guard: Arc<Guard>,
     happened: Arc<Happened>,
     fetched: Fetched,
+    registries: logins::Registries,
     bare: bare::InUse,
     /// The folder of the volumes at the last list.
     last_folder: Arc<Mutex<Option<PathBuf>>>,
@@ -112,6 +113,7 @@ impl Docker {
             guard: Arc::default(),
             happened: Arc::default(),
             fetched: Fetched::default(),
+            registries: logins::Registries::default(),
             bare: bare::InUse::default(),
             last_folder: Arc::default(),
             activation: Arc::default(),

@@ -16,6 +16,8 @@ use tempfile::TempDir;
 pub struct ReceivedRequest {
     /// Request line without the version: `METHOD TARGET`.
     pub line: String,
+    /// The header lines.
+    pub head: String,
     /// Body of the request.
     pub body: String,
 }
@@ -124,17 +126,18 @@ pub fn stream(lines: &str) -> Vec<u8> {
 fn read_request(stream: &UnixStream) -> Option<ReceivedRequest> {
     let mut reader = BufReader::new(stream);
     let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
+    let mut head = String::new();
     reader.read_line(&mut first).ok()?;
     while reader.read_line(&mut line).ok()? > 2 {
         if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse().unwrap();
         }
-        line.clear();
+        head += &std::mem::take(&mut line);
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
     let line = first.rsplit_once(" HTTP/")?.0.to_owned();
-    Some(ReceivedRequest { line, body: String::from_utf8_lossy(&body).into_owned() })
+    Some(ReceivedRequest { line, head, body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 /// An endpoint of [`member`] without address: the `Endpoint` of gossipd's API.
