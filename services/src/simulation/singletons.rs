@@ -250,3 +250,27 @@ fn rule_about_singletons_finds_a_task_that_starts_beside_its_predecessor() {
         });
     });
 }
+
+#[test]
+fn slot_shows_why_its_replacement_fails_instead_of_the_wait_for_its_node() {
+    trial(1, [3, 3], "web", async |web| {
+        wait(2).await;
+        let mut spec = web.spec.clone();
+        spec["TaskTemplate"]["ContainerSpec"]["Image"] = super::engine::LOCAL_IMAGE.into();
+        web.world.lock().machines.iter_mut().for_each(|machine| machine.dockerd.has_local_images = true);
+        web.operator().deploy(&spec).await.unwrap();
+        wait(8).await;
+
+        let lost = web.place();
+        web.world.lock().machines.iter_mut().for_each(|machine| machine.dockerd.has_local_images = false);
+        web.world.begin(lost, Fault::PowerCut);
+        wait(40).await;
+        let mut shown = Vec::new();
+        for _ in 0..10 {
+            shown.extend(web.world.operator((lost + 1) % 3).unwrap().ps("web").await);
+            wait(1).await;
+        }
+        assert!(shown.iter().any(|task| task.contains("no such image; waits for its restart")), "{shown:?}");
+        assert!(!shown.iter().any(|task| task.contains("for its node")), "{shown:?}");
+    });
+}

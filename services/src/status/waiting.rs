@@ -169,6 +169,12 @@ impl Listing {
             return Some(reason);
         }
         if let Some(task) = own().find(|task| task.record.state.is_live()).filter(|_| !service.has_homes()) {
+            // The wait is over if another node has tried to replace the task.
+            let later = own().map(|other| &other.record).filter(|other| other.created_ms > task.record.created_ms);
+            let last = later.filter(|other| !other.is_move).max_by_key(|other| other.created_ms);
+            if let Some(error) = last.filter(|last| last.state == State::Failed).and_then(|last| last.error.as_ref()) {
+                return Some(format!("{error}; waits for its restart"));
+            }
             if service.has_one_task_per_slot() {
                 let what =
                     if service.shares_data && service.job.is_none() { "write to the same folder" } else { "run" };
