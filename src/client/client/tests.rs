@@ -211,12 +211,13 @@ async fn kept_connection_serves_further_requests_until_the_daemon_closes_it_or_r
         answered
     };
 
-    let (stream, answered) = tokio::join!(answer_on_one_connection(&listener, &["200 OK"; 3]), ask(3));
+    let (mut stream, answered) = tokio::join!(answer_on_one_connection(&listener, &["200 OK"; 3]), ask(3));
     assert_eq!(answered, [true; 3]);
 
-    // The daemon restarts.
+    // The daemon restarts. To drop the stream is not enough: the child process of another test may have a copy for a moment.
+    tokio::io::AsyncWriteExt::shutdown(&mut stream).await.unwrap();
     drop(stream);
-    tokio::task::yield_now().await;
+    tokio::time::sleep(Duration::from_millis(1)).await;
     let statuses = ["200 OK", "503 Service Unavailable"];
     let (_still_open, answered) = tokio::join!(answer_on_one_connection(&listener, &statuses), ask(2));
     assert_eq!(answered, [true, false]);
