@@ -367,7 +367,8 @@ async fn wait_until_formed(nodes: &[DevNode]) -> anyhow::Result<Members> {
 fn usage_hints(nodes: &[DevNode]) -> String {
     let beside = std::env::current_exe().ok().map(|exe| exe.with_file_name("gossipctl")).filter(|ctl| ctl.exists());
     // The same profile as this program, so that the dependencies are already built.
-    let profile = if cfg!(debug_assertions) { "" } else { " --release" };
+    let is_release = std::env::current_exe().is_ok_and(|exe| exe.ends_with("release/gossipd"));
+    let profile = if is_release { " --release" } else { "" };
     let ctl = beside
         .map_or_else(|| format!("cargo run --quiet{profile} --bin gossipctl --"), |ctl| ctl.display().to_string());
     let mut lines = vec!["Try, in another terminal:\n".to_owned()];

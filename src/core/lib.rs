@@ -32,6 +32,6 @@ pub mod traffic;
 #[cfg(feature = "node")]
 pub mod wire;
 
-/// Whether a broken invariant is a panic: in debug builds, in tests, and in the simulator, but never in a release.
+/// Whether a broken invariant is a panic: in debug builds, in tests, and in the simulator of the checks, but never in a release.
 #[cfg(feature = "node")]
-const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, test, feature = "simulation"));
+const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, test, feature = "mutants"));

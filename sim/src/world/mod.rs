@@ -142,7 +142,7 @@ impl Setup {
             network: Network::lan(),
             protocol: Protocol::Gossipd,
             node: Config::patient(),
-            key_agreement: KeyAgreement::Simulated,
+            key_agreement: KeyAgreement::Simulated(|left, right| left ^ right),
             logs: Logs::Off,
         }
     }

@@ -113,7 +113,7 @@ impl World {
             events: Vec::new(),
             withdrawn: None,
             is_disk_full: false,
-            cache: SharedCache::new(KeyAgreement::Simulated),
+            cache: SharedCache::new(KeyAgreement::Simulated(|left, right| left ^ right)),
         }
     }
 
