@@ -18,7 +18,7 @@ fi
 PATH=$1:$PATH out=$2 disk=$3 run=/run records=$(dirname "$(realpath "$0")")
 ip link set lo up
 mount -t tmpfs none $run
-rm -rf "${out:?}"/{state,agent,group,*.ndjson,*.json,*.txt}
+rm -rf "${out:?}"/{state,agent,group,third,*.ndjson,*.json,*.txt}
 mkdir -p "$out/state" "$out/group"
 declare -A pid agent
 
@@ -73,7 +73,7 @@ lines=0
 help() {
   printf '$ %s --help\n%s\n' "$*" "$("$@" --help)" >>"$out/help.txt"
   local commands
-  commands=$("$@" --help | awk '/^Commands:/ {f = 1; next} /^$/ {f = 0} f && /^  [a-z]/ && $1 != "help" {print $1}')
+  commands=$("$@" --help | awk '/^Usage:/ {f = 1} /^Options:/ {f = 0} f && /^  [a-z]/ && $1 != "help" {print $1}')
   for command in $commands; do help "$@" "$command"; done
 }
 help gossipd
@@ -507,3 +507,34 @@ for path in cluster/settings cluster/unlock-key self/data-key; do group_api $pat
 kill -9 "${pid[5]}"
 store 5 group/locked
 cp -r $group/5/state agent
+
+# ---- a third cluster: folders, a fenced writer, a watched port, a note, the proof of a deletion ----------------------
+mkdir ../third
+for node in 9 10 11; do start $node; done
+ctl 9 init --cert-expiry 175200h
+# A writer is fenced only if the other nodes are a majority.
+for node in 10 11; do ctl $node join --token "$(ctl 9 join-token -q worker)" 127.0.77.9; done
+get 9 /v1/registers/deleted -X PUT "${json[@]}" '{"value": "x"}'
+get 9 /v1/registers/deleted -X PUT "${json[@]}" '{"value": null}'
+machine 9
+machine 10
+ctl 9 node update --wait --availability pause swarm10
+for kind in local shared; do
+  mkdir $group/9/$kind
+  echo row >$group/9/$kind/row
+  docker -H unix://$group/9/api service create --quiet --name $kind --mount type=bind,source=$group/9/$kind,target=/data \
+    --label "$([ $kind = shared ] && echo gossipd.volumes || echo kind)=$kind" busybox /busybox sleep 10000
+done
+ctl 9 node update --wait --availability active swarm10
+await "grep shared $group/9/state/fence.json && grep 9/local $group/9/state/volumes.json"
+busybox httpd -f -p 127.0.77.9:8009 &
+ctl 9 endpoint add resting --port 8009 --check none
+ctl 9 endpoint disable --all --detach
+ctl 9 endpoint add watched --port 8009
+await "grep 8009 $run/9/state/listened.json"
+await "get 9 /v1/endpoints | grep gossipd.maintenance"
+# No answer tells that a deletion is collected. It takes two comparisons with the other nodes.
+sleep 30
+cp -r $group/9/state ../third/agent
+kill -9 "${pid[9]}"
+store 9 third/manager

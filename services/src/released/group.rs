@@ -89,6 +89,15 @@ fn file_of_volumes_of_released_agents_keeps_its_fields_and_homes() {
     }
 }
 
+#[test]
+fn folders_of_a_released_agent_keep_their_fields() {
+    let third = testkit::released::recorded::latest().with_file_name("0.11.0").join("third");
+    let memory = Memory::read(&volumes_file::path(&third.join("agent"))).unwrap().unwrap();
+    let old: Value = serde_json::from_str(&read(&third, "agent/volumes.json")).unwrap();
+    assert_eq!(lost(&old, &serde_json::to_value(&memory).unwrap(), &[]), [""; 0]);
+    assert!(memory.machines[&memory.node].folders["/run/group/9/local"].is_kept());
+}
+
 #[tokio::test]
 async fn sealed_secrets_of_released_agents_open_with_the_key_of_gossipd() {
     for group in groups() {

@@ -51,7 +51,7 @@ const SPECS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("specs");
 const SPEC_MACS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("spec_macs");
 /// Times of deletions that all members had ([`Hlc::bits`]), by slot. These slots have no entry.
 const COLLECTED: TableDefinition<'_, u64, u64> = TableDefinition::new("collected_deletions");
-/// The signed form of the latest of these deletions, by slot. 0.10.0 does not know this table, so a row may be outdated after a downgrade.
+/// The signed form of the latest of these deletions, by slot. 0.10.0 did not know this table, so a row may be outdated after a downgrade to it.
 const PROOFS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("deletion_proofs");
 /// The version history of each own table, by scope.
 const HISTORIES: TableDefinition<'_, ScopeKey, &[u8]> = TableDefinition::new("histories");
@@ -707,5 +707,15 @@ mod tests {
         assert_eq!([is_new(), is_new()], [true, false]);
         fs::write(dir.path().join(FILE), b"").unwrap();
         assert_eq!([is_new(), is_new()], [true, false]);
+    }
+
+    #[test]
+    fn proof_of_a_deletion_of_a_released_version_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0.11.0/third/manager");
+        testkit::released::recorded::copy_folder(recorded.as_ref(), dir.path());
+        let proofs = open(dir.path()).unwrap().proofs().unwrap();
+        let entries = Vec::from_iter(proofs.iter().map(|proof| format!("{:?}", proof.entry().unwrap())));
+        assert!(entries.iter().any(|entry| entry.contains("\"deleted\"")), "{entries:?}");
     }
 }

@@ -181,8 +181,6 @@ fn commands_and_options_of_released_versions_are_still_there() {
         help::recorded(&version).into_iter().filter(|(name, _)| !name.starts_with("gossipctl-")).collect();
     assert!(commands.len() > 35);
     for (name, old) in commands {
-        // With `lan`, a longer timeout made late machines go down sooner. That was a wrong result.
-        let old = old.replace("; lan if the\n          configuration sets a time-out]", "]");
         let present = |more: &[&str]| {
             let mut words = name.split(' ');
             let program = if words.next() == Some("gossipd") { GOSSIPD } else { GOSSIPCTL };

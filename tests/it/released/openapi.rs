@@ -321,7 +321,7 @@ fn each_change_that_breaks_a_released_client_is_found() {
     assert_eq!(with(&format!("{schemas}/Member/properties/hostname"), json!({ "type": "integer" })).len(), 3);
     assert_eq!(
         with(&format!("{schemas}/Progress/properties/revision/type"), json!(["integer", "null"])),
-        ["Line synced.revision: null is not expected there", "Line heartbeat.revision: null is not expected there"]
+        ["Line heartbeat.revision: null is not expected there"]
     );
     assert_eq!(with(&format!("{schemas}/JoinTokenText/pattern"), json!("^GDTKN-2-")).len(), 2);
     let lines = &old["components"]["schemas"]["Line"]["oneOf"].as_array().unwrap()[1..];

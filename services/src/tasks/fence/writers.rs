@@ -116,3 +116,18 @@ impl Writers {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writer_of_a_released_version_is_read() {
+        let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/0.11.0/third/agent");
+        let (writers, contact_ms) = Writers::load(recorded.as_ref());
+        let read =
+            writers.all.iter().map(|(task, it)| (task.starts_with("shared.1."), it.fence_s, it.successors.len()));
+        assert_eq!(Vec::from_iter(read), [(true, 12, 2)]);
+        assert!(contact_ms.is_some());
+    }
+}
