@@ -2,21 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use gossipd_core::driver::OwnEndpoint;
+use gossipd_core::health::Source;
 use gossipd_core::node::Node;
 use gossipd_core::record::Availability;
 use gossipd_core::record::network::Endpoint;
-use gossipd_core::reserved::{CHECK_LABEL, NOTE_LABEL, WATCH_LABEL, is_registered};
+use gossipd_core::reserved::{NOTE_LABEL, is_registered};
 use tokio::sync::watch;
 
 use crate::agent::protocol_task::errors::Stopped;
-
-/// Time between two looks at a server that is expected to start. It is what `endpoint enable` adds to that start.
-pub(super) const STARTING_INTERVAL: Duration = Duration::from_millis(250);
-/// After this time, a server that has not started gets the usual interval.
-pub(super) const STARTING_MAX: Duration = Duration::from_secs(60);
 
 /// The latest [`Own`]; `None` until it has been read.
 pub(super) type Updates = watch::Receiver<Option<Arc<Own>>>;
@@ -34,7 +29,8 @@ impl Own {
         let decoded = own.filter_map(|(name, body)| Some(((name.network, name.id), body.endpoint().ok()?)));
         let matters = |endpoint: &Endpoint| {
             is_registered(&endpoint.labels)
-                || [CHECK_LABEL, WATCH_LABEL, NOTE_LABEL].iter().any(|label| endpoint.labels.contains_key(*label))
+                || Source::of(&endpoint.labels) != Source::None
+                || endpoint.labels.contains_key(NOTE_LABEL)
         };
         Self { endpoints: decoded.filter(|(_, endpoint)| matters(endpoint)).collect(), is_drained: is_drained(node) }
     }

@@ -1,21 +1,19 @@
-//! The default watch of registered TCP ports: once a server has listened on a port, its endpoint is unhealthy while none does.
+//! The probe of registered TCP ports. [`health`](gossipd_core::health) decides what its looks mean.
 //!
 //! - It covers the endpoints of `gossipctl endpoint add` and of the services directory that have no check, at addresses of this machine.
-//! - It reads the kernel's table of sockets, once for all endpoints, and opens no connection.
+//! - It asks the kernel for its listeners, once for all endpoints, and opens no connection.
 //! - A port on which no server has listened is left alone, as a firewall rule may lead it elsewhere.
-//! - It enables only an endpoint that it has taken out itself. A label shows that ([`is_only_silent`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Mutex;
+use std::time::Duration;
 
-use gossipd_client::api::{CHECK_FALL_DEFAULT, CHECK_INTERVAL_DEFAULT};
 use gossipd_core::driver::OwnEndpoint;
+use gossipd_core::health::{self, CHECK_INTERVAL_DEFAULT, Event, Health, Rhythm, SilentPort, Source, State};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointState, Protocol};
-use gossipd_core::reserved::{
-    CHECK_FAILURE_LABEL, CHECK_LABEL, FILE_LABEL, Failure, Silence, WATCH_LABEL, WATCH_PORT, is_held,
-};
+use gossipd_core::reserved::{FILE_LABEL, Failure, is_held};
 use gossipd_core::tcp_listeners::TcpListeners;
 use gossipd_core::traffic::is_only_silent;
 use tokio::sync::Notify;
@@ -24,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::agent::blocking::off_thread;
 use crate::agent::mutex::lock;
 use crate::agent::net::addresses::{InterfaceAddr, interface_addrs, is_local};
-use crate::agent::own_endpoints::{self, Own, STARTING_INTERVAL, STARTING_MAX, Updates};
+use crate::agent::own_endpoints::{self, Own, Updates};
 use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
 use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::storage::listened::Listened;
@@ -71,17 +69,17 @@ impl Memory {
     /// `None`: it is not known, so the endpoint stays as watched as it was.
     fn wants_watch(&self, endpoint: &Endpoint) -> Option<bool> {
         match endpoint.labels.get(FILE_LABEL) {
-            _ if endpoint.labels.contains_key(CHECK_LABEL) => Some(false),
+            _ if Source::of(&endpoint.labels) != Source::Port => Some(false),
             Some(file) => self.files.get(&(file.clone(), endpoint.task.clone())).copied(),
-            None => Some(endpoint.labels.get(WATCH_LABEL).is_some_and(|value| value == WATCH_PORT)),
+            None => Some(true),
         }
     }
 
     /// A port of the endpoint whose server has gone.
-    fn silent_port(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: &Sockets) -> Option<u16> {
+    fn silent_port(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: &Sockets) -> Option<SilentPort> {
         let listened = self.listened.get(&key).filter(|_| self.wants_watch(endpoint) != Some(false))?;
         let mut ports = sockets.ports(endpoint).into_iter();
-        ports.find(|(port, listens)| !listens && listened.ports.contains(port)).map(|(port, _)| port)
+        ports.find(|(port, listens)| !listens && listened.ports.contains(port)).map(|(port, _)| SilentPort { port })
     }
 
     /// Notes the ports that have a server now, and forgets the endpoints that are not watched any more.
@@ -134,11 +132,12 @@ impl PortWatch {
         }
         let Some(sockets) = Sockets::read() else { return Vec::new() };
 
-        let silence = if self.state.read().has_rebooted() { Silence::Starting } else { Silence::Lost };
-        let enabled = Own::of(node).endpoints.into_iter().filter(|(_, own)| own.state == EndpointState::Enabled);
-        let silent = enabled.filter_map(|(key @ (network, id), endpoint)| {
-            let port = memory.silent_port(key, &endpoint, &sockets)?;
-            Some(Write::SetHealth { network, id, failure: Some(silent_port_failure(port, silence)) })
+        let start = if self.state.read().has_rebooted() { Event::Booted } else { Event::Restarted };
+        let silent = Own::of(node).endpoints.into_iter().filter_map(|(key @ (network, id), endpoint)| {
+            let look = Event::Looked(Some(memory.silent_port(key, &endpoint, &sockets)?));
+            let stored = Health::of(&endpoint);
+            let health = stored.clone().after(Source::Port, [start.clone(), look]);
+            (health != stored).then_some(Write::SetHealth { network, id, failure: health.failure })
         });
         silent.collect()
     }
@@ -149,42 +148,61 @@ impl PortWatch {
         if is_needed { off_thread(Sockets::read).await } else { None }
     }
 
-    /// Why an endpoint that is about to take traffic has to wait for its server.
-    pub(super) fn start_failure(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: &Sockets) -> Option<Failure> {
-        lock(&self.memory).silent_port(key, endpoint, sockets).map(|port| silent_port_failure(port, Silence::Starting))
+    /// What such a look says about an endpoint.
+    pub(super) fn looked(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: Option<&Sockets>) -> Event {
+        Event::Looked(sockets.and_then(|sockets| lock(&self.memory).silent_port(key, endpoint, sockets)))
     }
 
     /// Watches the ports, for ever.
     pub(super) async fn follow(&self, core: &CoreHandle, mut updates: Updates) -> Result<(), Stopped> {
         let mut own = own_endpoints::next(&mut updates).await?;
-        let mut silences = Silences::default();
+        let mut states = BTreeMap::new();
         let mut stored = self.listened();
+        let began = Instant::now();
         loop {
             let is_needed = {
                 let memory = lock(&self.memory);
+                let is_out = |endpoint: &Endpoint| is_only_silent(endpoint.state, &endpoint.labels);
                 let matters = |endpoint: &Endpoint| memory.wants_watch(endpoint) == Some(true) || is_out(endpoint);
                 !memory.listened.is_empty() || own.endpoints.values().any(matters)
             };
+            let mut pause = CHECK_INTERVAL_DEFAULT;
             if is_needed && let Some(sockets) = off_thread(Sockets::read).await {
-                let writes = {
-                    let mut memory = lock(&self.memory);
-                    memory.learn(&own, &sockets);
-                    let silent = |key, endpoint: &Endpoint| memory.silent_port(key, endpoint, &sockets);
-                    silences.judge(&own, silent, Instant::now())
-                };
-                for write in writes {
-                    record(core, write).await?;
-                }
+                lock(&self.memory).learn(&own, &sockets);
+                pause = self.report(core, &own, Some(&sockets), &mut states, began.elapsed()).await?;
                 self.store(&mut stored);
             }
 
-            let pause = if silences.has_recent(Instant::now()) { STARTING_INTERVAL } else { CHECK_INTERVAL_DEFAULT };
             tokio::select! {
                 changed = own_endpoints::next(&mut updates) => own = changed?,
                 () = self.files_changed.notified() => {}
                 () = sleep(pause), if is_needed => {}
             }
         }
+    }
+
+    /// Stores what a look changes. Returns the time until the next one.
+    async fn report(
+        &self,
+        core: &CoreHandle,
+        own: &Own,
+        sockets: Option<&Sockets>,
+        states: &mut BTreeMap<OwnEndpoint, State>,
+        now: Duration,
+    ) -> Result<Duration, Stopped> {
+        let mut before = std::mem::take(states);
+        let mut pause = CHECK_INTERVAL_DEFAULT;
+        for (&key, endpoint) in own.endpoints.iter().filter(|(_, own)| own.state != EndpointState::Disabled) {
+            let mut state = before.remove(&key).unwrap_or_else(|| State::new(Health::of(endpoint), Rhythm::default()));
+            state.health = Health::of(endpoint);
+            let step = health::next(Source::of(&endpoint.labels), &state, self.looked(key, endpoint, sockets), now);
+            if step.has_verdict {
+                record(core, key, step.state.health.failure.clone()).await?;
+            }
+            pause = pause.min(step.look_in);
+            states.insert(key, step.state);
+        }
+        Ok(pause)
     }
 
     fn listened(&self) -> Vec<Listened> {
@@ -207,19 +225,8 @@ impl PortWatch {
     }
 }
 
-fn silent_port_failure(port: u16, silence: Silence) -> Failure {
-    let yet = if silence == Silence::Starting { " yet" } else { "" };
-    let reason = format!("no server listens{yet} on port {port} (--check none turns this watch off)");
-    Failure { reason, silence: Some(silence) }
-}
-
-fn is_out(endpoint: &Endpoint) -> bool {
-    is_only_silent(endpoint.state, &endpoint.labels)
-}
-
-async fn record(core: &CoreHandle, write: Write) -> Result<(), Stopped> {
-    let Write::SetHealth { id, failure, .. } = write.clone() else { return Ok(()) };
-    match (core.write(write).await, failure) {
+async fn record(core: &CoreHandle, (network, id): OwnEndpoint, failure: Option<Failure>) -> Result<(), Stopped> {
+    match (core.write(Write::SetHealth { network, id, failure: failure.clone() }).await, failure) {
         (Err(WriteRefused::Stopped(stopped)), _) => return Err(stopped),
         (Ok(Some(_)), Some(Failure { reason, .. })) => tracing::warn!(endpoint = %id, reason, "endpoint is unhealthy"),
         (Ok(Some(_)), None) => tracing::info!(endpoint = %id, "endpoint is healthy"),
@@ -227,89 +234,4 @@ async fn record(core: &CoreHandle, write: Write) -> Result<(), Stopped> {
         _ => {}
     }
     Ok(())
-}
-
-/// Since when the servers of endpoints have been missing.
-#[derive(Debug, Default)]
-struct Silences {
-    since: BTreeMap<OwnEndpoint, Instant>,
-    /// The endpoints that this process has taken out. A full table has no room for the label that tells so.
-    taken_out: BTreeSet<OwnEndpoint>,
-}
-
-impl Silences {
-    /// The changes of health after one look. `silent_port` tells which port of an endpoint has lost its server.
-    fn judge(
-        &mut self,
-        own: &Own,
-        silent_port: impl Fn(OwnEndpoint, &Endpoint) -> Option<u16>,
-        now: Instant,
-    ) -> Vec<Write> {
-        // As long as the failures in a row of a default check take.
-        let patience = CHECK_INTERVAL_DEFAULT * (CHECK_FALL_DEFAULT - 1);
-        let before = std::mem::take(self);
-        let mut writes = Vec::new();
-        for (&key, endpoint) in own.endpoints.iter().filter(|(_, own)| own.state != EndpointState::Disabled) {
-            let (network, id) = key;
-            let lacks_reason =
-                endpoint.state == EndpointState::Unhealthy && !endpoint.labels.contains_key(CHECK_FAILURE_LABEL);
-            let is_unexplained =
-                lacks_reason && before.taken_out.contains(&key) && !endpoint.labels.contains_key(CHECK_LABEL);
-            let Some(port) = silent_port(key, endpoint) else {
-                if is_out(endpoint) || is_unexplained {
-                    writes.push(Write::SetHealth { network, id, failure: None });
-                }
-                continue;
-            };
-
-            let since = before.since.get(&key).copied().unwrap_or(now);
-            self.since.insert(key, since);
-            let is_due = endpoint.state == EndpointState::Enabled && now - since >= patience;
-            if is_due {
-                writes.push(Write::SetHealth { network, id, failure: Some(silent_port_failure(port, Silence::Lost)) });
-            }
-            if is_due || is_unexplained {
-                self.taken_out.insert(key);
-            }
-        }
-        writes
-    }
-
-    /// Whether a server may be starting.
-    fn has_recent(&self, now: Instant) -> bool {
-        self.since.values().any(|since| now - *since < STARTING_MAX)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use gossipd_core::record::network::{EndpointId, NetworkId};
-
-    use super::*;
-
-    #[test]
-    fn short_gap_changes_nothing_and_the_failure_that_a_program_has_reported_stays() {
-        let (mut silences, start) = (Silences::default(), Instant::now());
-        let mut look = |ms: u64, failure: Option<&Failure>, silent: Option<u16>| {
-            let state = if failure.is_some() { EndpointState::Unhealthy } else { EndpointState::Enabled };
-            let mut labels = BTreeMap::new();
-            Failure::set(&mut labels, failure);
-            let key = (NetworkId::HOST, EndpointId::from_bytes([1; 16]));
-            let own =
-                Own { endpoints: [(key, Endpoint { state, labels, ..Endpoint::default() })].into(), is_drained: false };
-            match silences.judge(&own, |_, _| silent, start + Duration::from_millis(ms)).pop() {
-                Some(Write::SetHealth { failure, .. }) => Some(failure),
-                _ => None,
-            }
-        };
-        let lost = silent_port_failure(80, Silence::Lost);
-        assert_eq!([look(0, None, Some(80)), look(1_900, None, None)], [None, None]);
-        assert_eq!([look(2_100, None, Some(80)), look(4_100, None, Some(80))], [None, Some(Some(lost.clone()))]);
-
-        let reworded = Failure { reason: "any words".to_owned(), ..lost.clone() };
-        assert_eq!(look(5_000, Some(&reworded), None), Some(None));
-        assert_eq!(look(6_000, Some(&Failure::reported(lost.reason)), None), None);
-    }
 }

@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! record <- wire <- node, ca
-//! node, streak <- driver
-//! record <- reserved, traffic
+//! node, health <- driver
+//! record <- reserved <- health, traffic
 //! dns, open_files, tcp_listeners, telemetry
 //! ```
 //!
@@ -18,13 +18,13 @@ pub mod ca;
 pub mod dns;
 #[cfg(feature = "node")]
 pub mod driver;
+pub mod health;
 #[cfg(feature = "node")]
 pub mod node;
 #[cfg(feature = "open-files")]
 pub mod open_files;
 pub mod record;
 pub mod reserved;
-pub mod streak;
 pub mod tcp_listeners;
 #[cfg(feature = "telemetry")]
 pub mod telemetry;

@@ -8,13 +8,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::health::Source;
 use crate::record::network::EndpointState;
 use crate::record::{Availability, Status};
-use crate::reserved::{CHECK_LABEL, Silence};
+use crate::reserved::Silence;
 
 /// Whether only the watch of its port has taken an endpoint out.
 pub fn is_only_silent(state: EndpointState, labels: &BTreeMap<String, String>) -> bool {
-    state == EndpointState::Unhealthy && !labels.contains_key(CHECK_LABEL) && Silence::of(labels).is_some()
+    state == EndpointState::Unhealthy && Silence::of(labels).is_some() && Source::of(labels) != Source::Url
 }
 
 /// What decides whether Prometheus scrapes an endpoint.

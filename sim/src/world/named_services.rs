@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
+use std::time::Duration;
 
-use gossipd::node::{Node, Write};
-use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, Service};
-use gossipd_core::reserved::{CHECK_LABEL, Failure};
-use gossipd_core::streak::Streak;
+use gossipd::node::{Node, Write, micros};
+use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, Service};
+use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
+use gossipd_core::reserved::CHECK_LABEL;
 
 use super::World;
 use super::host::{HostId, Input};
@@ -29,7 +30,7 @@ const ADDRESSES: u128 = 0xfd00 << 112;
 struct Checker {
     process: u64,
     due_us: u64,
-    streak: Streak,
+    state: State,
 }
 
 /// What decides whether a request succeeds.
@@ -160,24 +161,25 @@ fn run_check(
     };
     let (host, now_us) = (HostId::new(instance.host), world.now_us());
     let process = world.host(host).process();
-    let first = || Checker { process, due_us: now_us, streak: Streak::new(check.fall, check.rise) };
-    let checker = checkers.entry(n).or_insert_with(first);
-    if checker.process != process {
-        *checker = first();
-    }
-    if now_us < checker.due_us {
+    if checkers.get(&n).is_some_and(|checker| checker.process == process && now_us < checker.due_us) {
         return;
     }
-
-    checker.due_us = now_us + check.interval_us;
-    let Some(is_healthy) = checker.streak.add(instance.runs(periods, now_us)) else { return };
     let name = EndpointName { network: network_id(NETWORK), owner: world.node_id(host), id: endpoint_id(n) };
-    let endpoint = world.node(host).and_then(|node| node.endpoints().endpoint(name));
-    if endpoint.is_some_and(|endpoint| (endpoint.state == EndpointState::Enabled) != is_healthy) {
-        let failure = (!is_healthy).then(|| Failure::reported("refused".to_owned()));
-        let write = Write::SetHealth { network: name.network, id: name.id, failure };
+    let Some(endpoint) = world.node(host).and_then(|node| node.endpoints().endpoint(name)) else { return };
+
+    let rhythm =
+        Rhythm { interval: Some(Duration::from_micros(check.interval_us)), fall: check.fall, rise: check.rise };
+    let state = match checkers.remove(&n).filter(|checker| checker.process == process) {
+        Some(checker) => checker.state,
+        None => State::new(Health::of(&endpoint), rhythm),
+    };
+    let result = if instance.runs(periods, now_us) { Ok(()) } else { Err("refused".to_owned()) };
+    let step = health::next(Source::Url, &state, Event::Checked(result), Duration::from_micros(now_us));
+    if step.has_verdict && step.state.health.state != endpoint.state {
+        let write = Write::SetHealth { network: name.network, id: name.id, failure: step.state.health.failure.clone() };
         world.arrive(host, Input::Write { writer: Writer::Check, write });
     }
+    checkers.insert(n, Checker { process, due_us: now_us + micros(step.look_in), state: step.state });
 }
 
 impl World {

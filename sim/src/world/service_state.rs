@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use gossipd::driver::{CheckResults, LeaseId};
+use gossipd::driver::LeaseId;
+use gossipd_core::health::State;
 
 use crate::scenario::service_workload::ServiceKind;
 
@@ -27,7 +28,7 @@ pub(super) struct Life {
 pub(super) struct Session {
     /// The request that has no answer yet.
     pub(super) asked: Option<Registration>,
-    pub(super) check: Option<CheckResults>,
+    pub(super) check: Option<State>,
     /// The lease that the service holds, or has asked for.
     pub(super) lease: Option<LeaseId>,
 }

@@ -4,23 +4,25 @@
 
 use std::time::Duration;
 
-use gossipd::driver::{CheckResults, Terms};
+use gossipd::driver::Terms;
 use gossipd::node::Write;
-use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkId, Service};
+use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, Service};
+use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
 use gossipd_core::reserved::CHECK_LABEL;
-use gossipd_core::streak::Streak;
 
 use super::World;
 use super::host::{HostId, Input};
 use super::node_under_test::Writer;
 use super::service_state::{LEASE, Registration};
-use crate::scenario::service_workload::{NETWORKS, ServiceKind, ServicesPlan, network_of};
+use crate::scenario::service_workload::{NETWORKS, ServiceKind, ServicesPlan, TURN_US, network_of};
 use crate::scenario::write_workload::{endpoint_id, network_id};
 
 /// Services start so long after the boot of their machine.
 const BOOT_US: u64 = 2_000_000;
 /// Failed checks in a row that make an endpoint unhealthy.
 pub(super) const FALL: u32 = 2;
+/// A check runs in each turn.
+const RHYTHM: Rhythm = Rhythm { interval: Some(Duration::from_micros(TURN_US)), fall: FALL, rise: 1 };
 /// The grace time of a lease.
 pub(super) const GRACE_US: u64 = 3_000_000;
 
@@ -130,14 +132,18 @@ impl World {
     }
 
     fn run_check(&mut self, host: HostId) {
-        let (network, now): (NetworkId, _) = (network_id(network_of(host.index())), self.host(host).now(self.now_us()));
+        let EndpointName { network, id, .. } = self.endpoint_of(host, ServiceKind::Checked);
+        let now = Duration::from_micros(self.now_us());
         let services = &mut self.host_mut(host).services;
         if services.confirmed_us(Registration::Service(ServiceKind::Checked)).is_none() {
             return;
         }
         let result = if services.life(ServiceKind::Checked).is_running { Ok(()) } else { Err("refused".to_owned()) };
-        let first = || CheckResults::new(network, id_of(ServiceKind::Checked), Streak::new(FALL, 1));
-        if let Some(write) = services.session.check.get_or_insert_with(first).add(now.mono, result) {
+        let state = services.session.check.get_or_insert(State::new(Health::UNCHECKED, RHYTHM));
+        let step = health::next(Source::Url, state, Event::Checked(result), now);
+        *state = step.state;
+        if step.has_verdict {
+            let write = Write::SetHealth { network, id, failure: state.health.failure.clone() };
             self.arrive(host, Input::Write { writer: Writer::Check, write });
         }
     }

@@ -3,11 +3,7 @@
 //! The labels of an endpoint define its check (`api::CHECK_LABEL` and the labels after it). So the check is stored with
 //! the endpoint, goes with it, and is visible on all nodes. Only the endpoint's own node runs it.
 //!
-//! - A passing check enables the endpoint, a failing one makes it unhealthy. A disabled endpoint is not checked, and no
-//!   check enables it.
-//! - A new endpoint is unhealthy until its first check has passed. The first check runs at once. Without an interval of its own,
-//!   it is repeated quickly until then, so that a deploy does not wait for the next round.
-//! - [`CheckResults`] decides what the results write.
+//! - [`health`] decides what the results mean, and when a check runs again. A disabled endpoint is not checked.
 //! - Checks take turns, so that many of them do not flood one server. One that hangs gives its turn to the next: see [`Slots`].
 
 use std::collections::BTreeMap;
@@ -18,12 +14,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use gossipd_client::api::{
-    CHECK_FALL_DEFAULT, CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_INTERVAL_LABEL, CHECK_LABEL,
-    CHECK_RISE_DEFAULT, CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind, shorten,
+    CHECK_FALL_DEFAULT, CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_DEFAULT,
+    CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind, shorten,
 };
-use gossipd_core::driver::{CheckResults, OwnEndpoint};
+use gossipd_core::driver::OwnEndpoint;
+use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
+use gossipd_core::node::Write;
 use gossipd_core::record::network::EndpointState;
-use gossipd_core::streak::Streak;
 use hyper::client::conn::http1;
 use hyper::http::uri::Authority;
 use hyper::{Request, Uri, header};
@@ -33,7 +30,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent::own_endpoints::{self, STARTING_INTERVAL, STARTING_MAX, Updates};
+use crate::agent::own_endpoints::{self, Updates};
 use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
 use crate::agent::protocol_task::handle::CoreHandle;
 
@@ -66,12 +63,8 @@ pub(in crate::agent) struct Check {
     /// The `Host` header.
     host: String,
     target: Target,
-    interval: Duration,
     timeout: Duration,
-    /// Failures in a row that make the endpoint unhealthy.
-    fall: u32,
-    /// Passes in a row that enable it again.
-    rise: u32,
+    rhythm: Rhythm,
 }
 
 impl Check {
@@ -110,11 +103,12 @@ impl Check {
             _ => return Err(bad(CHECK_LABEL, url, expected)),
         };
         let host = host.ok_or_else(|| bad(CHECK_LABEL, url, expected))?;
-        let duration = |label: &str, default: Duration| match labels.get(label) {
-            None => Ok(default),
+        let duration = |label: &str| match labels.get(label) {
+            None => Ok(None),
             Some(text) => humantime::parse_duration(text)
                 .ok()
                 .filter(|duration| (INTERVAL_MIN..=INTERVAL_MAX).contains(duration))
+                .map(Some)
                 .ok_or_else(|| bad(label, text, "a duration from 100ms to 1h, such as 5s")),
         };
         let threshold = |label: &str, default: u32| match labels.get(label) {
@@ -140,10 +134,12 @@ impl Check {
             address,
             host: header,
             target,
-            interval: duration(CHECK_INTERVAL_LABEL, CHECK_INTERVAL_DEFAULT)?,
-            timeout: duration(CHECK_TIMEOUT_LABEL, CHECK_TIMEOUT_DEFAULT)?,
-            fall: threshold(CHECK_FALL_LABEL, CHECK_FALL_DEFAULT)?,
-            rise: threshold(CHECK_RISE_LABEL, CHECK_RISE_DEFAULT)?,
+            timeout: duration(CHECK_TIMEOUT_LABEL)?.unwrap_or(CHECK_TIMEOUT_DEFAULT),
+            rhythm: Rhythm {
+                interval: duration(CHECK_INTERVAL_LABEL)?,
+                fall: threshold(CHECK_FALL_LABEL, CHECK_FALL_DEFAULT)?,
+                rise: threshold(CHECK_RISE_LABEL, CHECK_RISE_DEFAULT)?,
+            },
         }))
     }
 
@@ -255,9 +251,8 @@ pub(super) async fn follow(core: &CoreHandle, mut updates: Updates) -> Result<()
 
         for (key, (check, endpoint)) in checks {
             running.entry(key).or_insert_with(|| {
-                let is_starting =
-                    endpoint.state == EndpointState::Unhealthy && !endpoint.labels.contains_key(CHECK_INTERVAL_LABEL);
-                let task = tasks.spawn(repeat(core.clone(), key, check.clone(), is_starting, Arc::clone(&slots)));
+                let task =
+                    tasks.spawn(repeat(core.clone(), key, check.clone(), Health::of(endpoint), Arc::clone(&slots)));
                 (check, task)
             });
         }
@@ -266,8 +261,9 @@ pub(super) async fn follow(core: &CoreHandle, mut updates: Updates) -> Result<()
 }
 
 /// Runs one check for ever, and writes the health of its endpoint.
-async fn repeat(core: CoreHandle, (network, id): OwnEndpoint, check: Check, mut is_starting: bool, slots: Arc<Slots>) {
-    let mut results = CheckResults::new(network, id, Streak::new(check.fall, check.rise));
+async fn repeat(core: CoreHandle, (network, id): OwnEndpoint, check: Check, health: Health, slots: Arc<Slots>) {
+    let mut state =
+        health::next(Source::Url, &State::new(health, check.rhythm), Event::Restarted, Duration::ZERO).state;
     // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
     let mut logged = None;
     let mut has_failed = false;
@@ -275,9 +271,10 @@ async fn repeat(core: CoreHandle, (network, id): OwnEndpoint, check: Check, mut 
     loop {
         let result = slots.run(check.run(), has_failed).await;
         has_failed = result.is_err();
-        is_starting &= result.is_err() && began.elapsed() < STARTING_MAX;
-        if let Some(write) = results.add(core.clock.now().mono, result.clone().map_err(shorten)) {
-            match core.write(write).await {
+        let step = health::next(Source::Url, &state, Event::Checked(result.clone().map_err(shorten)), began.elapsed());
+        state = step.state;
+        if step.has_verdict {
+            match core.write(Write::SetHealth { network, id, failure: state.health.failure.clone() }).await {
                 Ok(_) => {
                     let is_new = logged.replace(result.is_ok()) != Some(result.is_ok());
                     match result {
@@ -293,7 +290,7 @@ async fn repeat(core: CoreHandle, (network, id): OwnEndpoint, check: Check, mut 
                 Err(WriteRefused::Write(_) | WriteRefused::Store(_)) => {}
             }
         }
-        sleep(if is_starting { STARTING_INTERVAL } else { check.interval }).await;
+        sleep(step.look_in).await;
     }
 }
 
@@ -333,8 +330,8 @@ mod tests {
         let full = [(CHECK_LABEL, "tcp://h:1"), (CHECK_INTERVAL_LABEL, "5s"), (CHECK_FALL_LABEL, "3")];
         let full = check(&full).unwrap().unwrap();
         assert_eq!(
-            (full.interval, full.timeout, full.fall, full.rise),
-            (Duration::from_secs(5), CHECK_TIMEOUT_DEFAULT, 3, 1)
+            (full.rhythm, full.timeout),
+            (Rhythm { interval: Some(Duration::from_secs(5)), fall: 3, rise: 1 }, CHECK_TIMEOUT_DEFAULT)
         );
     }
 

@@ -12,9 +12,10 @@
 use std::collections::BTreeMap;
 
 use gossipd_core::driver::{OwnEndpoint, Terms};
+use gossipd_core::health::{Event, Health, Source};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
-use gossipd_core::reserved::{Failure, NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
+use gossipd_core::reserved::{NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
 
 use super::health_checks::Check;
 use super::writes::{drafted, id_of_task};
@@ -62,11 +63,13 @@ async fn check_again(core: &CoreHandle, ports: &PortWatch, own: &Own) {
         let Some(endpoint) = own.endpoints.get(&key).filter(|own| own.state == EndpointState::Enabled) else {
             continue;
         };
-        let failure = match Check::of_labels(&endpoint.labels) {
-            Ok(Some(check)) => check.run().await.err().map(Failure::reported),
-            _ => sockets.as_ref().and_then(|sockets| ports.start_failure(key, endpoint, sockets)),
+        let result = match Check::of_labels(&endpoint.labels) {
+            Ok(Some(check)) => Event::Checked(check.run().await),
+            _ => ports.looked(key, endpoint, sockets.as_ref()),
         };
-        if failure.is_some() {
+        let Health { state, failure } =
+            Health::of(endpoint).after(Source::of(&endpoint.labels), [Event::Undrained, result]);
+        if state == EndpointState::Unhealthy {
             // The endpoint may have gone.
             let _ = core.write(Write::SetHealth { network, id, failure }).await;
         }

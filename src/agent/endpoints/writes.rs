@@ -8,21 +8,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossipd_client::api::{CHECK_FAILURE_LABEL, CHECK_LABEL, EndpointSpec, Problem, ProblemKind, check_traffic_labels};
+use gossipd_client::api::{EndpointSpec, Problem, ProblemKind, check_traffic_labels};
 use gossipd_core::ca::random;
-use gossipd_core::driver::{OwnEndpoint, Terms};
+use gossipd_core::driver::Terms;
+use gossipd_core::health::{Event, Health, Source};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkError, NetworkId};
-use gossipd_core::reserved::{Failure, Registered};
-use gossipd_core::traffic::is_only_silent;
+use gossipd_core::reserved::Failure;
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
 use super::health_checks::Check;
 use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
 use crate::agent::convert::parse_endpoint;
 use crate::agent::membership::Membership;
-use crate::agent::port_watch::{PortWatch, Sockets};
 use crate::agent::protocol_task::messages::AckTarget;
 
 /// Requests with this many endpoints are parsed on another thread: the protocol task runs on this one.
@@ -43,26 +42,18 @@ pub(crate) struct Written {
 pub(crate) struct Parsed {
     network: NetworkId,
     pub endpoints: BTreeMap<EndpointId, Endpoint>,
-    /// Those that are to be enabled by a health check.
-    checked: Vec<(EndpointId, Check)>,
+    /// For those that are to take traffic when they are healthy: what a look at their ports has found.
+    looks: Vec<(EndpointId, Event)>,
 }
 
 impl Parsed {
-    /// An endpoint with a health check is unhealthy until the check has passed. Written again with the same check, it keeps its health,
-    /// and why the check fails.
+    /// The endpoints, each with the health that this write gives it.
     pub(crate) fn with_health(mut self, node: &Node) -> BTreeMap<EndpointId, Endpoint> {
-        for (id, check) in self.checked {
-            let Some(endpoint) = self.endpoints.get_mut(&id) else { continue };
-            let has_check =
-                |present: &Endpoint| Check::of_labels(&present.labels).is_ok_and(|its| its.as_ref() == Some(&check));
-            let present = drafted(node, self.network, id).filter(has_check);
-            if present.as_ref().is_none_or(|present| present.state != EndpointState::Enabled) {
-                endpoint.state = EndpointState::Unhealthy;
-                let failure = present.and_then(|present| Failure::of(&present.labels));
-                if failure.is_some() {
-                    Failure::set(&mut endpoint.labels, failure.as_ref());
-                }
-            }
+        for (id, look) in self.looks {
+            let Some(new) = self.endpoints.get_mut(&id) else { continue };
+            let old = drafted(node, self.network, id);
+            let event = Event::of_write(old.as_ref(), new);
+            Health::of(old.as_ref().unwrap_or(new)).after(Source::of(&new.labels), [event, look]).store_in(new);
         }
         self.endpoints
     }
@@ -84,39 +75,29 @@ pub(crate) async fn parse_endpoints(
     let parse = move || -> Result<_, Problem> {
         let mut endpoints = with_ids(me, network, specs)?;
         endpoints.values_mut().try_for_each(|endpoint| complete_addresses(network, data_path, endpoint))?;
-        let mut checked = Vec::new();
-        for (id, endpoint) in &endpoints {
+        for endpoint in endpoints.values() {
             check_traffic_labels(&endpoint.labels).map_err(|error| ProblemKind::BadRequest.problem(error))?;
-            let check = Check::of_labels(&endpoint.labels)?;
-            checked.extend(check.filter(|_| endpoint.state == EndpointState::Enabled).map(|check| (*id, check)));
+            Check::of_labels(&endpoint.labels)?;
         }
-        Ok(Parsed { network, endpoints, checked })
+        Ok(endpoints)
     };
-    let mut parsed =
+    let endpoints =
         if is_small { parse() } else { tokio::task::spawn_blocking(parse).await.map_err(Problem::internal)? }?;
 
-    let keys: Vec<_> = parsed.endpoints.keys().map(|id| (network, *id)).collect();
-    if let Some(sockets) = membership.ports.look(&keys).await {
-        for (id, endpoint) in parsed.endpoints.iter_mut().filter(|(_, new)| new.state == EndpointState::Enabled) {
-            await_server(&membership.ports, (network, *id), endpoint, &sockets);
-        }
-    }
-    Ok(parsed)
-}
-
-/// Keeps a watched endpoint out of use if its server has not started yet.
-fn await_server(ports: &PortWatch, key: OwnEndpoint, endpoint: &mut Endpoint, sockets: &Sockets) {
-    let Some(failure) = ports.start_failure(key, endpoint, sockets) else { return };
-    endpoint.state = EndpointState::Unhealthy;
-    Failure::set(&mut endpoint.labels, Some(&failure));
+    let keys: Vec<_> = endpoints.keys().map(|id| (network, *id)).collect();
+    let sockets = membership.ports.look(&keys).await;
+    let wanted = endpoints
+        .iter()
+        .filter(|(_, new)| new.state == EndpointState::Enabled && Source::of(&new.labels) != Source::None);
+    let looks = wanted.map(|(id, new)| (*id, membership.ports.looked((network, *id), new, sockets.as_ref()))).collect();
+    Ok(Parsed { network, endpoints, looks })
 }
 
 /// Gives an endpoint that is only written again the state that an operator or a program has given to its stored form.
 pub(crate) fn keep_state(stored: &Endpoint, new: &mut Endpoint) {
     // `Parsed::with_health` keeps the result of a check of the daemon.
-    if stored.state == EndpointState::Disabled || !new.labels.contains_key(CHECK_LABEL) {
-        new.state = stored.state;
-        Failure::set(&mut new.labels, Failure::of(&stored.labels).as_ref());
+    if stored.state == EndpointState::Disabled || Source::of(&new.labels) != Source::Url {
+        Health::of(stored).store_in(new);
     }
 }
 
@@ -287,32 +268,22 @@ pub(crate) async fn change(
     let sockets = if is_enabling { ports.look(&[(network, id)]).await } else { None };
     let write = move |node: &Node| {
         let Some(mut present) = drafted(node, network, id) else { return of_missing(network, id, change) };
-        let has_check = present.labels.contains_key(CHECK_LABEL)
-            || Registered::of(&present.labels) == Some(Registered::CheckCommand);
+        let (source, stored) = (Source::of(&present.labels), Health::of(&present));
         match change {
-            // Its health check enables it, if it passes.
-            EndpointChange::State(EndpointState::Enabled) if has_check => {
-                let state = match present.state {
-                    EndpointState::Disabled => EndpointState::Unhealthy,
-                    state => state,
-                };
-                Write::SetState { network, id, state }
-            }
-            EndpointChange::State(EndpointState::Enabled) if sockets.is_some() => {
-                present.state = EndpointState::Enabled;
-                Failure::set(&mut present.labels, None);
-                if let Some(sockets) = &sockets {
-                    await_server(&ports, (network, id), &mut present, sockets);
+            EndpointChange::State(EndpointState::Enabled) => {
+                let look = ports.looked((network, id), &present, sockets.as_ref());
+                let health = stored.clone().after(source, [Event::Enabled, look]);
+                if health.failure == stored.failure {
+                    return Write::SetState { network, id, state: health.state };
                 }
+                health.store_in(&mut present);
                 Write::Set { network, endpoints: vec![(id, Some(present))] }
             }
             EndpointChange::State(state) => Write::SetState { network, id, state },
-            EndpointChange::Health(failure) => {
-                // A program may report each result, and each time another reason.
-                let is_reported =
-                    present.state == EndpointState::Unhealthy && !is_only_silent(present.state, &present.labels);
-                let known = present.labels.get(CHECK_FAILURE_LABEL).filter(|_| is_reported);
-                let failure = failure.map(|reason| Failure::reported(known.cloned().unwrap_or(reason)));
+            EndpointChange::Health(reason) => {
+                // The endpoint may be disabled only in a write that waits for the disk. The node leaves a disabled one alone.
+                let in_use = if stored.state == EndpointState::Disabled { Health::ENABLED } else { stored };
+                let Health { failure, .. } = in_use.after(source, [Event::Reported(reason.map_or(Ok(()), Err))]);
                 Write::SetHealth { network, id, failure }
             }
             EndpointChange::Remove => Write::Set { network, endpoints: vec![(id, None)] },

@@ -1,4 +1,4 @@
-//! Health checks of endpoints: the labels that define them, their defaults, and the thresholds.
+//! Health checks of endpoints: the labels that define them, and their defaults.
 //!
 //! The daemon runs checks over HTTP and TCP, `gossipctl endpoint add --check-command` runs commands.
 
@@ -7,18 +7,13 @@ use std::time::Duration;
 
 pub use crate::record::network::CHECK_FAILURE_LABEL;
 
+pub use gossipd_core::health::{CHECK_FALL_DEFAULT, CHECK_INTERVAL_DEFAULT, CHECK_RISE_DEFAULT};
 pub use gossipd_core::reserved::{
     CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_LABEL, CHECK_TIMEOUT_LABEL,
 };
 
-/// Default time between two checks.
-pub const CHECK_INTERVAL_DEFAULT: Duration = Duration::from_secs(2);
 /// Default time limit of a check.
 pub const CHECK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
-/// Default number of failures in a row.
-pub const CHECK_FALL_DEFAULT: u32 = 2;
-/// Default number of passes in a row.
-pub const CHECK_RISE_DEFAULT: u32 = 1;
 
 /// Why `gossipctl endpoint add` and `gossipd validate` refuse a check for which [`check_without_login`] returns a URL.
 pub const CHECK_LOGIN_REFUSAL: &str = "the URL of the check contains a login, which gossipd does not send, and which all nodes could read; \
@@ -56,34 +51,5 @@ impl CheckSettings {
             (CHECK_RISE_LABEL, rise.map(|count| count.to_string())),
         ];
         labels.into_iter().filter_map(|(label, value)| Some((label.to_owned(), value?)))
-    }
-}
-
-/// Counts results in a row, and decides when the health of an endpoint changes.
-#[derive(Debug, Clone, Copy)]
-pub struct Streak(gossipd_core::streak::Streak);
-
-impl Streak {
-    /// Before the first check. One pass is enough then.
-    pub const fn new(fall: u32, rise: u32) -> Self {
-        Self(gossipd_core::streak::Streak::new(fall, rise))
-    }
-
-    /// Adds a result. Returns the health if enough results in a row agree.
-    pub fn add(&mut self, passes: bool) -> Option<bool> {
-        self.0.add(passes)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn health_changes_after_enough_results_in_a_row() {
-        let mut streak = Streak::new(2, 3);
-        let results = [true, false, true, false, false, true, true, true];
-        let health: Vec<_> = results.into_iter().map(|passes| streak.add(passes)).collect();
-        assert_eq!(health, [Some(true), None, None, None, Some(false), None, None, Some(true)]);
     }
 }

@@ -42,7 +42,7 @@ pub use self::force::{ForceClusterRequest, ForceClusterResponse, NamedNode};
 pub use self::health_check::{
     CHECK_FAILURE_LABEL, CHECK_FALL_DEFAULT, CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT,
     CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_LOGIN_REFUSAL, CHECK_RISE_DEFAULT, CHECK_RISE_LABEL,
-    CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, CheckSettings, Streak, check_without_login,
+    CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, CheckSettings, check_without_login,
 };
 pub use self::history::{HistoryEntry, HistoryQuery};
 pub use self::near::{CUT_OFF_KEY, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, nearness};

@@ -5,11 +5,12 @@
 //! | endpoint | after a boot |
 //! |---|---|
 //! | with another boot in [`BOOT_LABEL`] | disabled |
-//! | with a check | unhealthy until the check passes |
+//! | with a check | unhealthy until the check passes: see [`health`](crate::health) |
 //! | with a lease | unhealthy until a program takes the lease: its holder has ended |
 
+use crate::health::{Event, Health, Source};
 use crate::record::network::{Endpoint, EndpointState};
-use crate::reserved::{BOOT_LABEL, CHECK_LABEL};
+use crate::reserved::BOOT_LABEL;
 
 /// The present boot of a machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,12 +24,13 @@ pub struct Boot {
 impl Boot {
     /// The state that a stored endpoint gets at a start; `None`: it keeps its state.
     pub(super) fn new_state(&self, endpoint: &Endpoint, is_leased: bool) -> Option<EndpointState> {
-        let is_watched = is_leased || endpoint.labels.contains_key(CHECK_LABEL);
-        match endpoint.state {
-            EndpointState::Disabled => None,
-            _ if endpoint.labels.get(BOOT_LABEL).is_some_and(|boot| *boot != self.id) => Some(EndpointState::Disabled),
-            EndpointState::Enabled if is_watched && self.is_new => Some(EndpointState::Unhealthy),
-            _ => None,
-        }
+        let state = match endpoint.state {
+            EndpointState::Disabled => return None,
+            _ if endpoint.labels.get(BOOT_LABEL).is_some_and(|boot| *boot != self.id) => EndpointState::Disabled,
+            _ if !self.is_new => return None,
+            _ if is_leased => EndpointState::Unhealthy,
+            _ => Health::of(endpoint).after(Source::of(&endpoint.labels), [Event::Booted]).state,
+        };
+        (state != endpoint.state).then_some(state)
     }
 }

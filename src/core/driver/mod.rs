@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `view` | whether programs can trust the lists |
 //! | `write_queue`, `generation` | the order of storing, applying and sending, with a disk that is slow, full or gone |
-//! | `boot`, `checks`, `leases` | the life of own endpoints |
+//! | `boot`, `leases` | the life of own endpoints |
 //! | `ca_rotation` | the next step of a CA rotation. The caller has the keys, so it asks [`Rotation`] itself |
 //!
 //! # How to drive it
@@ -20,7 +20,6 @@
 mod actions;
 mod boot;
 mod ca_rotation;
-mod checks;
 mod generation;
 mod leases;
 #[cfg(test)]
@@ -35,7 +34,6 @@ use std::time::Duration;
 pub use self::actions::{Action, Batch, InSlot, Notice, Outgoing, Requesters, StoreError};
 pub use self::boot::Boot;
 pub use self::ca_rotation::{OwnCertificates, Rotation, RotationStep, phase_change, rotates_with_demotion};
-pub use self::checks::CheckResults;
 use self::generation::{GenerationGate, Opened};
 use self::leases::Leases;
 pub use self::leases::{LeaseId, OwnEndpoint, Terms};

@@ -50,6 +50,11 @@ impl Failure {
         Some(Self { reason: labels.get(CHECK_FAILURE_LABEL)?.clone(), silence: Silence::of(labels) })
     }
 
+    /// Whether a label is one of a failure.
+    pub fn is_label(key: &str) -> bool {
+        [CHECK_FAILURE_LABEL, SILENCE_LABEL].contains(&key)
+    }
+
     /// Its labels, as keys and values.
     pub fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let silence = self.silence.map(|silence| (SILENCE_LABEL, silence.word()));

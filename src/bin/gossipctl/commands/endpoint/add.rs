@@ -18,18 +18,19 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
 use gossipd_core::reserved::{NO_CHECK, REGISTERED_LABEL, Registered, WATCH_LABEL, WATCH_PORT, idle_monitor_label};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::retire::DISABLE_DEADLINE;
 use crate::api::{
     CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_LOGIN_REFUSAL, CHECK_RISE_DEFAULT,
     CHECK_TIMEOUT_DEFAULT, CheckSettings, Endpoint, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse,
-    LeaseRequest, Port, Streak, check_without_login,
+    LeaseRequest, Port, check_without_login,
 };
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::loopback::{self, Listens};
@@ -149,9 +150,8 @@ async fn replaced_ports(client: &Client, network: &str, spec: &EndpointSpec) -> 
 /// Periodic check by a command.
 struct CommandCheck {
     command: String,
-    interval: Duration,
     timeout: Duration,
-    streak: Streak,
+    rhythm: Rhythm,
 }
 
 /// Runs `endpoint add`.
@@ -216,12 +216,13 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
     let lease = LeaseRequest { network: network.clone(), endpoints: vec![spec], grace: None };
     let check = check_command.clone().map(|command| CommandCheck {
         command,
-        interval: period(args.check_interval.as_deref(), CHECK_INTERVAL_DEFAULT),
         timeout: period(args.check_timeout.as_deref(), CHECK_TIMEOUT_DEFAULT),
-        streak: Streak::new(
-            args.check_fall.unwrap_or(CHECK_FALL_DEFAULT),
-            args.check_rise.unwrap_or(CHECK_RISE_DEFAULT),
-        ),
+        rhythm: Rhythm {
+            // A command costs more than a request, so it does not run more often while its server starts.
+            interval: Some(period(args.check_interval.as_deref(), CHECK_INTERVAL_DEFAULT)),
+            fall: args.check_fall.unwrap_or(CHECK_FALL_DEFAULT),
+            rise: args.check_rise.unwrap_or(CHECK_RISE_DEFAULT),
+        },
     });
     hold(&client, lease, check, command).await
 }
@@ -410,21 +411,24 @@ async fn awaits_check(client: &Client, id: &Cell<EndpointId>) {
 impl CommandCheck {
     /// Runs the command for ever, and reports the health. A report that fails is a warning, and is repeated with the next result.
     async fn repeat(&self, client: &Client, id: &Cell<EndpointId>) {
-        let (mut streak, mut warned) = (self.streak, None);
+        let mut state = State::new(Health::UNCHECKED, self.rhythm);
+        let mut warned = None;
+        let began = Instant::now();
         loop {
             let result = self.run().await;
-            let is_healthy = streak.add(result.is_ok());
-            if is_healthy.is_some() {
+            let step = health::next(Source::Command, &state, Event::Checked(result.clone()), began.elapsed());
+            state = step.state;
+            if step.has_verdict {
                 let error = report(client, id.get(), result).await.err().map(|error| error.to_string());
                 if let Some(error) = error.as_ref().filter(|_| error != warned) {
                     warn(&format!("the result of the check cannot be reported; trying again: {error}"));
                 }
                 warned = error;
             }
-            if is_healthy == Some(true) {
-                let _ = timeout(self.interval, awaits_check(client, id)).await;
+            if step.has_verdict && state.health == Health::ENABLED {
+                let _ = timeout(step.look_in, awaits_check(client, id)).await;
             } else {
-                sleep(self.interval).await;
+                sleep(step.look_in).await;
             }
         }
     }
