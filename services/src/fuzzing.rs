@@ -13,7 +13,6 @@ use crate::engine::settings::Settings;
 use crate::engine::{block_devices, unix_sockets};
 use crate::host::archive::entry::Entry;
 use crate::host::http::{Framing, Head};
-use crate::host::listeners::{self, Listening};
 use crate::host::resolv_conf::{NameServer, ResolvConf};
 use crate::mesh::device::Device;
 use crate::mesh::flow;
@@ -63,7 +62,6 @@ pub fn parse_any(data: &[u8]) {
     let (present, findings) = stored::service(&spec);
     assert!(findings.check().is_err() || stored::stored(&present) == present);
     assert!(pasts::parse(text, 24).is_none_or(|past| past.runs.0.len() <= 401));
-    assert!(listeners::ports_of(text, &[1].into()).is_subset(&Listening::parse(text).ports));
     assert!(block_devices::parse(text, str::to_owned).values().all(|system| text.contains(&system.uuid)));
     let mounts = Mounts::parse(text);
     mounts.export("/mnt/data");

@@ -5,17 +5,19 @@
 //! - A port on which no server has listened is left alone, as a firewall rule may lead it elsewhere.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use gossipd_core::driver::OwnEndpoint;
 use gossipd_core::health::{self, CHECK_INTERVAL_DEFAULT, Event, Health, Rhythm, SilentPort, Source, State};
+use gossipd_core::listeners::Listeners;
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointState, Protocol};
 use gossipd_core::reserved::{FILE_LABEL, Failure, is_held};
-use gossipd_core::tcp_listeners::TcpListeners;
 use gossipd_core::traffic::is_only_silent;
+use nix::errno::Errno;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -37,13 +39,13 @@ pub(super) type FileEntry = (String, Option<String>);
 /// One look at this machine.
 #[derive(Debug)]
 pub(super) struct Sockets {
-    listeners: TcpListeners,
+    listeners: Listeners,
     interfaces: Vec<InterfaceAddr>,
 }
 
 impl Sockets {
-    fn read() -> Option<Self> {
-        Some(Self { listeners: TcpListeners::read()?, interfaces: interface_addrs() })
+    fn read() -> io::Result<Self> {
+        Ok(Self { listeners: Listeners::read(Protocol::Tcp)?, interfaces: interface_addrs() })
     }
 
     /// The TCP ports of an endpoint, and whether a server listens there. Empty for the address of another machine.
@@ -63,6 +65,8 @@ struct Memory {
     listened: BTreeMap<OwnEndpoint, Listened>,
     /// Whether each entry wants the watch. An entry is missing until its file has been read without a mistake.
     files: BTreeMap<FileEntry, bool>,
+    /// Why the kernel lists no listeners, while an endpoint wants the watch.
+    off: Option<String>,
 }
 
 impl Memory {
@@ -79,7 +83,9 @@ impl Memory {
     fn silent_port(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: &Sockets) -> Option<SilentPort> {
         let listened = self.listened.get(&key).filter(|_| self.wants_watch(endpoint) != Some(false))?;
         let mut ports = sockets.ports(endpoint).into_iter();
-        ports.find(|(port, listens)| !listens && listened.ports.contains(port)).map(|(port, _)| SilentPort { port })
+        let (port, _) = ports.find(|(port, listens)| !listens && listened.ports.contains(port))?;
+        let is_elsewhere = sockets.listeners.addresses(port).any(|ip| ip.is_unspecified() || ip.is_loopback());
+        Some(SilentPort { port, is_elsewhere })
     }
 
     /// Notes the ports that have a server now, and forgets the endpoints that are not watched any more.
@@ -115,7 +121,7 @@ pub(super) struct PortWatch {
 impl PortWatch {
     pub(super) fn new(state: SharedState, stored: Vec<Listened>) -> Self {
         let listened = stored.into_iter().map(|entry| ((entry.network, entry.id), entry)).collect();
-        Self { state, memory: Mutex::new(Memory { listened, files: BTreeMap::new() }), files_changed: Notify::new() }
+        Self { state, memory: Mutex::new(Memory { listened, ..Memory::default() }), files_changed: Notify::new() }
     }
 
     /// Takes the entries of the services directory, with whether each wants the watch.
@@ -130,7 +136,7 @@ impl PortWatch {
         if memory.listened.is_empty() {
             return Vec::new();
         }
-        let Some(sockets) = Sockets::read() else { return Vec::new() };
+        let Ok(sockets) = Sockets::read() else { return Vec::new() };
 
         let start = if self.state.read().has_rebooted() { Event::Booted } else { Event::Restarted };
         let silent = Own::of(node).endpoints.into_iter().filter_map(|(key @ (network, id), endpoint)| {
@@ -145,12 +151,17 @@ impl PortWatch {
     /// A fresh look for a write of these endpoints; `None` if no server has listened for any of them.
     pub(super) async fn look(&self, keys: &[OwnEndpoint]) -> Option<Sockets> {
         let is_needed = keys.iter().any(|key| lock(&self.memory).listened.contains_key(key));
-        if is_needed { off_thread(Sockets::read).await } else { None }
+        if is_needed { off_thread(Sockets::read).await.ok() } else { None }
     }
 
     /// What such a look says about an endpoint.
     pub(super) fn looked(&self, key: OwnEndpoint, endpoint: &Endpoint, sockets: Option<&Sockets>) -> Event {
         Event::Looked(sockets.and_then(|sockets| lock(&self.memory).silent_port(key, endpoint, sockets)))
+    }
+
+    /// Why the watch is off, although an endpoint wants it.
+    pub(super) fn why_off(&self) -> Option<String> {
+        lock(&self.memory).off.clone()
     }
 
     /// Watches the ports, for ever.
@@ -167,10 +178,19 @@ impl PortWatch {
                 !memory.listened.is_empty() || own.endpoints.values().any(matters)
             };
             let mut pause = CHECK_INTERVAL_DEFAULT;
-            if is_needed && let Some(sockets) = off_thread(Sockets::read).await {
-                lock(&self.memory).learn(&own, &sockets);
-                pause = self.report(core, &own, Some(&sockets), &mut states, began.elapsed()).await?;
-                self.store(&mut stored);
+            match if is_needed { Some(off_thread(Sockets::read).await) } else { None } {
+                None => lock(&self.memory).off = None,
+                Some(Err(error)) if is_passing(&error) => {}
+                // Without a list, no port counts as silent.
+                Some(read) => {
+                    let sockets = read.as_ref().ok();
+                    lock(&self.memory).off = read.as_ref().err().map(ToString::to_string);
+                    if let Some(sockets) = sockets {
+                        lock(&self.memory).learn(&own, sockets);
+                    }
+                    pause = self.report(core, &own, sockets, &mut states, began.elapsed()).await?;
+                    self.store(&mut stored);
+                }
             }
 
             tokio::select! {
@@ -223,6 +243,12 @@ impl PortWatch {
             }
         });
     }
+}
+
+/// A daemon that is short of descriptors or memory does not know its servers for a moment, so their endpoints stay as they are.
+fn is_passing(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(errno, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM | Errno::ENOBUFS))
 }
 
 async fn record(core: &CoreHandle, (network, id): OwnEndpoint, failure: Option<Failure>) -> Result<(), Stopped> {

@@ -7,7 +7,8 @@
 //! record <- wire <- node, ca
 //! node, health <- driver
 //! record <- reserved <- health, traffic
-//! dns, open_files, tcp_listeners, telemetry
+//! record <- listeners
+//! dns, open_files, telemetry
 //! ```
 //!
 //! To add a command or a write to the core, also draw it in `sim/src/scenario/hunt`, and judge its answer in `sim/src/world/promises`.
@@ -19,13 +20,14 @@ pub mod dns;
 #[cfg(feature = "node")]
 pub mod driver;
 pub mod health;
+#[cfg(feature = "listeners")]
+pub mod listeners;
 #[cfg(feature = "node")]
 pub mod node;
 #[cfg(feature = "open-files")]
 pub mod open_files;
 pub mod record;
 pub mod reserved;
-pub mod tcp_listeners;
 #[cfg(feature = "telemetry")]
 pub mod telemetry;
 pub mod traffic;

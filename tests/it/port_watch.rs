@@ -179,6 +179,22 @@ fn watch_leaves_alone_what_has_never_listened_is_not_local_has_opted_out_or_come
 }
 
 #[test]
+fn server_that_listens_for_ipv6_only_does_not_serve_an_ipv4_address() {
+    let node = manager();
+    let mut server = Server::registered(&node, "web");
+    server.stop();
+    for (is_v6_only, expected) in [(true, "unhealthy"), (false, "enabled")] {
+        let Ok(socket) = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None) else {
+            return testkit::skip::skip("needs IPv6");
+        };
+        socket.set_only_v6(is_v6_only).unwrap();
+        socket.bind(&SocketAddr::from(([0; 16], server.addr.port())).into()).unwrap();
+        socket.listen(1).unwrap();
+        wait_for_state(&node, "web", expected);
+    }
+}
+
+#[test]
 fn endpoint_without_its_server_is_unhealthy_from_the_first_answer_after_a_restart() {
     let mut node = manager();
     let mut server = Server::registered(&node, "web");

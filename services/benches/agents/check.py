@@ -11,8 +11,6 @@ from host import Host
 from meter import Meter
 
 PROGRAMS_MAX = 0
-# It runs every 10 s, so on a slow machine it falls into most restarts.
-SOCKET_LISTER = "ss"
 # Seconds between the periodic lists of containers: of the runner, and for attached containers.
 LIST_INTERVALS = 1, 5
 WATCH_SECONDS = 9.5
@@ -22,10 +20,6 @@ def judge(what: str, count: int, limit: int) -> bool:
     holds = count <= limit
     report.row(what, count, limit, "ok" if holds else "FAILED")
     return holds
-
-
-def without_sockets(programs: Counter[str]) -> Counter[str]:
-    return Counter({name: count for name, count in programs.items() if name != SOCKET_LISTER})
 
 
 async def lists_are_periodic(host: Host) -> bool:
@@ -56,7 +50,7 @@ async def run(cluster: Cluster, restart_count: int) -> None:
         if not meter.read()[host].programs:
             raise CheckFailed(f"no program of {host.name} was counted, not even at its start")
         # The ports below show that the node has reacted.
-        programs = sorted((without_sockets(one.programs) for one in restarts[host]), key=Counter.total)
+        programs = sorted((one.programs for one in restarts[host]), key=Counter.total)
         usual = programs[len(programs) // 2]
         what = f"{host.name}: programs for a restart elsewhere, median ({report.by_name(usual)})"
         results.append(judge(what, usual.total(), PROGRAMS_MAX))

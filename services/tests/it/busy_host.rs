@@ -10,7 +10,7 @@ use crate::mesh::no_wireguard;
 use crate::real_hosts::{answer, with_tools};
 use crate::skip::skip;
 
-const PROGRAMS: [&str; 7] = ["ip", "bridge", "ss", "iptables", "iptables-save", "conntrack", "nft"];
+const PROGRAMS: [&str; 6] = ["ip", "bridge", "iptables", "iptables-save", "conntrack", "nft"];
 
 /// A script that hangs at the arguments `slow` while the folder has the file `hold`, and leaves a file with the program's name. `real` runs next.
 fn slow_program(dir: &Path, program: &str, slow: &str, real: &str) -> String {
@@ -70,7 +70,7 @@ fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
         busy.namespace.sh("ip link add other0 type veth; nft add table ip other").unwrap();
         busy.ctl("endpoint disable --detach --force task1");
         wait_for_targets(2);
-        for program in ["bridge", "ss", "iptables-save", "nft"] {
+        for program in ["bridge", "iptables-save", "nft"] {
             wait_until_held(dir, program);
         }
 
@@ -92,7 +92,7 @@ fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
 }
 
 #[test]
-fn new_port_and_new_node_wait_for_their_programs_and_other_tasks_do_not() {
+fn new_node_waits_for_its_programs_and_a_new_port_and_other_tasks_do_not() {
     with_tools(&[], |dir| {
         let mut cluster = Cluster::new(dir, present_programs());
         start_with_slow_programs(&mut cluster.hosts[0], dir, &PROGRAMS);
@@ -114,9 +114,8 @@ fn new_port_and_new_node_wait_for_their_programs_and_other_tasks_do_not() {
 
         fs::write(dir.join("hold"), "").unwrap();
         publish(second, "other", "--publish 9099:81");
-        wait_until_held(dir, "ss");
+        wait_for("the new port", has_port);
         follows_second_task();
-        assert!(has_port().is_err(), "another process may listen on it");
 
         third.start_agent();
         publish(third, "web", &format!("--publish {}:80", crate::load::PORT));

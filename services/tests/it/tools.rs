@@ -15,7 +15,7 @@ use crate::three_hosts::wait_for_replicas;
 const QUESTIONS: [&[(&str, &str)]; 4] = [
     &[("ip", "*-j*")],
     &[("bridge", "*-j*"), ("nft", "*list*")],
-    &[("wg", "show*"), ("ss", "*")],
+    &[("wg", "show*")],
     &[("iptables", "-V"), ("iptables-save", "*")],
 ];
 

@@ -71,6 +71,8 @@ pub(in crate::agent) struct MemberFacts {
     /// Addresses of the configuration that have no effect, with the remedy.
     pub(super) ignored_addresses: Vec<(String, String)>,
     pub(super) former_address: Option<FormerAddress>,
+    /// Why registered ports are not watched.
+    pub(super) watch_error: Option<String>,
     /// Why the state directory cannot be written; `None` if it can.
     pub(super) write_error: Option<String>,
     /// The database file, if it was missing or empty when the daemon started as a member.
@@ -295,6 +297,7 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         address_problems: membership.address_problems(),
         ignored_addresses: ignored_addresses(&stored.options.known(), &daemon.settings),
         former_address: FormerAddress::of(daemon, membership),
+        watch_error: membership.ports.why_off(),
         write_error: daemon.state.write_error().await,
         lost_database: daemon.state.read().lost_database(),
         config_error: daemon.config_error(),

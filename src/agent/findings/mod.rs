@@ -90,6 +90,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::NetworkTrouble
         | Code::AddressConflict
         | Code::FormerAddress
+        | Code::WatchOff
         | Code::MembersStorage
         | Code::MembersFlapping
         | Code::MembersSuspect

@@ -162,6 +162,13 @@ impl MemberFacts {
             }
             Code::AddressConflict => self.address_conflicts.report(),
             Code::FormerAddress => Some(self.former_address.as_ref()?.report()),
+            Code::WatchOff => report(
+                format!(
+                    "the watch of registered ports is off, as the kernel does not list its listeners ({}): an endpoint without a check stays in use when its server ends",
+                    self.watch_error.as_ref()?
+                ),
+                "load the kernel module tcp_diag, or register the services with a check, or with '--check none'",
+            ),
             Code::NeighbourTable => self.neighbours?.report(),
             Code::VersionSkew => self.check_versions(),
             _ => self.check_keys(code),

@@ -1,13 +1,13 @@
 //! Finds a server that listens on loopback only. It passes a check of 127.0.0.1, and refuses the address that DNS gives to clients.
 //!
-//! The kernel's tables say where servers listen. No server gets a connection: some take only one, as `nc -l` does.
+//! The kernel says where servers listen. No server gets a connection: some take only one, as `nc -l` does.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 use std::{fs, io};
 
+use gossipd_core::listeners::Listeners;
 use gossipd_core::reserved::{AGENT_LINKS, MONITOR_LABEL};
-use gossipd_core::tcp_listeners::TcpListeners;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -30,11 +30,11 @@ pub(crate) enum Listens {
 
 /// Looks at the TCP ports of an endpoint of this node. It skips addresses of other machines, and endpoints that a label exempts.
 pub(crate) async fn probe(endpoint: &Endpoint) -> Listens {
-    probe_among(&TcpListeners::read().unwrap_or_default(), endpoint).await
+    probe_among(&Listeners::read(Protocol::Tcp).unwrap_or_default(), endpoint).await
 }
 
-/// The same with sockets that were read before: the kernel takes 10 ms for that.
-pub(crate) async fn probe_among(listeners: &TcpListeners, endpoint: &Endpoint) -> Listens {
+/// The same with sockets that were read before.
+pub(crate) async fn probe_among(listeners: &Listeners, endpoint: &Endpoint) -> Listens {
     let mut found = Listens::AsRegistered;
     let Some(service) = &endpoint.service else { return found };
     if endpoint.labels.get(MONITOR_LABEL).is_some_and(|value| value == "false") {
@@ -49,7 +49,7 @@ pub(crate) async fn probe_among(listeners: &TcpListeners, endpoint: &Endpoint) -
                 continue;
             }
             let registered = SocketAddr::new(ip, number);
-            let loopback = LOOPBACK.into_iter().find(|ip| listeners.is_bound(*ip, number));
+            let loopback = LOOPBACK.into_iter().find(|ip| listeners.addresses(number).any(|bound| bound == *ip));
             match loopback.map(|ip| SocketAddr::new(ip, number)) {
                 // A rule of the firewall may lead the registered port to a server.
                 Some(loopback) if !routes_to_loopback() && refuses(registered).await => {

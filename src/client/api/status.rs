@@ -316,6 +316,8 @@ finding_codes! {
     LoopbackOnly = "loopback-only" by "doctor",
     /// This node has moved to another address, and its interface has the former address, too.
     FormerAddress = "former-address" by "status",
+    /// The kernel does not list its listeners, so registered ports without a check are not watched.
+    WatchOff = "watch-off" by "status",
 }
 
 /// Body of `PUT /v1/self/reports/{name}`: a problem that a program on this machine reports. It is a finding of this node until

@@ -123,12 +123,15 @@ impl Health {
 pub struct SilentPort {
     /// Its number.
     pub port: u16,
+    /// A server listens on it, but not at an address of the endpoint.
+    pub is_elsewhere: bool,
 }
 
 impl SilentPort {
     fn failure(self, silence: Silence) -> Failure {
         let yet = if silence == Silence::Starting { " yet" } else { "" };
-        let reason = format!("no server listens{yet} on port {} (--check none turns this watch off)", self.port);
+        let place = if self.is_elsewhere { " at the address of the endpoint" } else { "" };
+        let reason = format!("no server listens{yet} on port {}{place} (--check none turns this watch off)", self.port);
         Failure { reason, silence: Some(silence) }
     }
 }

@@ -86,7 +86,7 @@ none lost                    # An endpoint that is no longer watched returns.
    1 booted      enabled    0
 ";
 
-const SILENT: SilentPort = SilentPort { port: 80 };
+const SILENT: SilentPort = SilentPort { port: 80, is_elsewhere: false };
 
 fn health(word: &str) -> Health {
     match word {

@@ -13,8 +13,8 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use clap_complete::engine::ArgValueCandidates;
 use gossipd::cli::table::{milliseconds, or_dash, printable, table};
+use gossipd_core::listeners::Listeners;
 use gossipd_core::reserved::TASK_LABEL;
-use gossipd_core::tcp_listeners::TcpListeners;
 
 use crate::api::{Diagnosis, Endpoint, Finding, FindingCode, HostCheck, PathStatus, PeerCheck, Severity};
 use crate::client::Client;
@@ -108,7 +108,7 @@ async fn names(client: &Client, diagnosis: &Diagnosis) -> Option<String> {
 
 /// Adds a finding for each enabled endpoint of this node whose server listens on loopback only.
 async fn probe_servers(own: &[Endpoint], findings: &mut Vec<Finding>) {
-    let listeners = TcpListeners::read().unwrap_or_default();
+    let listeners = Listeners::read(crate::record::network::Protocol::Tcp).unwrap_or_default();
     let enabled = own.iter().filter(|endpoint| endpoint.state == EndpointState::Enabled);
     for endpoint in enabled.filter(|endpoint| !endpoint.labels.contains_key(TASK_LABEL)) {
         if let Listens::OnLoopbackOnly(finding) = loopback::probe_among(&listeners, endpoint).await {

@@ -119,6 +119,7 @@ const TABLE: &[(Source, Class)] = &[
     (Code(F::ConfigInvalid), Warning(Own)),
     (Code(F::ListenFailed), Warning(Own)),
     (Code(F::FormerAddress), Warning(Own)),
+    (Code(F::WatchOff), Warning(Own)),
     (Code(F::NeighbourTable), Warning(Own)),
     (Code(F::BackupOutdated), Warning(Own)),
     (Code(F::SettingsLost), Warning(Own)),
