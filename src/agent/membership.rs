@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::convert::api_member;
+use super::endpoints::checker::Checker;
 use super::event_log::EventLog;
 use super::mutex::lock;
 use super::net::addresses::{Addresses, SharedAddresses, address_problem};
@@ -44,6 +45,8 @@ pub(super) struct Membership {
     pub event_log: Arc<EventLog>,
     /// The watch of registered ports.
     pub ports: Arc<PortWatch>,
+    /// The checks of its endpoints.
+    pub(super) checker: Checker,
     /// This node's addresses.
     pub addresses: SharedAddresses,
     /// When the tasks were started.

@@ -89,7 +89,7 @@ use self::config::{ChosenProfile, ConfigError, OnTerminate, Overrides, Settings}
 use self::daemon::{Daemon, ResumeError};
 use self::daemon_tasks::listeners::FirstTry;
 use self::daemon_tasks::systemd;
-use self::endpoints::health_checks;
+use self::endpoints::checker;
 use self::http::unix_socket::{ApiSocket, SocketError};
 use self::machine::instance_data;
 use self::member_tasks::rpc_server;
@@ -160,7 +160,7 @@ const DESCRIPTORS_MAX: usize = 2 * rpc_server::CONNECTIONS_MAX
     + 2 * http::API_CONNECTIONS_MAX
     + http::METRICS_CONNECTIONS_MAX
     + dns::CONNECTIONS_MAX
-    + health_checks::CONCURRENT_MAX
+    + checker::CONCURRENT_MAX
     + 128;
 
 /// Raises the limit of open files to the hard limit. The usual soft limit of 1,024 is too low for all connections.

@@ -45,6 +45,7 @@ mod forgotten_managers;
 mod goodbyes;
 mod guides;
 mod harness;
+mod health;
 mod history;
 mod hostile;
 mod install;

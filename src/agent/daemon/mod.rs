@@ -43,6 +43,7 @@ use self::appliers::Appliers;
 use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
 use super::config::{ChosenProfile, OnTerminate, Settings};
+use super::endpoints::checker::Checker;
 use super::endpoints::upkeep;
 use super::event_log::EventLog;
 use super::history;
@@ -721,7 +722,14 @@ impl Daemon {
         let (listeners, moved) = mpsc::channel(1);
         let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));
         let maintenance = tokio::spawn(maintain(Arc::clone(&trust), core.clone(), self.state.clone(), stopped.clone()));
-        let checks = upkeep::run(core.clone(), Arc::clone(&event_log), Arc::clone(&ports), stopped.clone());
+        let (checker, requests) = Checker::new();
+        let checks = upkeep::run(
+            core.clone(),
+            Arc::clone(&event_log),
+            Arc::clone(&ports),
+            (checker.clone(), requests),
+            stopped.clone(),
+        );
         let restore = services_data::restore(core.clone(), self.state.clone(), stopped.clone());
         let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
@@ -744,6 +752,7 @@ impl Daemon {
             leadership: Arc::default(),
             event_log,
             ports,
+            checker,
             addresses: shared,
             started: tokio::time::Instant::now(),
             must_have_address,

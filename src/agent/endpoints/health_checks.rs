@@ -1,44 +1,26 @@
 //! Health checks of this node's endpoints, over TCP and HTTP.
 //!
 //! The labels of an endpoint define its check (`api::CHECK_LABEL` and the labels after it). So the check is stored with
-//! the endpoint, goes with it, and is visible on all nodes. Only the endpoint's own node runs it.
-//!
-//! - [`health`] decides what the results mean, and when a check runs again. A disabled endpoint is not checked.
-//! - Checks take turns, so that many of them do not flood one server. One that hangs gives its turn to the next: see [`Slots`].
+//! the endpoint, goes with it, and is visible on all nodes. Only the endpoint's own node runs it: see [`checker`](super::checker).
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use gossipd_client::api::{
     CHECK_FALL_DEFAULT, CHECK_FALL_LABEL, CHECK_HOST_LABEL, CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_DEFAULT,
-    CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind, shorten,
+    CHECK_RISE_LABEL, CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, Problem, ProblemKind,
 };
-use gossipd_core::driver::OwnEndpoint;
-use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
-use gossipd_core::node::Write;
-use gossipd_core::record::network::EndpointState;
+use gossipd_core::health::Rhythm;
 use hyper::client::conn::http1;
 use hyper::http::uri::Authority;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-use crate::agent::own_endpoints::{self, Updates};
-use crate::agent::protocol_task::errors::{Stopped, WriteRefused};
-use crate::agent::protocol_task::handle::CoreHandle;
-
-/// Checks that run at the same time, at most. Each needs a descriptor.
-pub(in crate::agent) const CONCURRENT_MAX: usize = 512;
-/// Checks that have begun within the last [`PROMPT`], at most.
-const PROMPT_MAX: usize = 32;
-const PROMPT: Duration = Duration::from_millis(50);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Largest value of the two thresholds.
@@ -64,7 +46,7 @@ pub(in crate::agent) struct Check {
     host: String,
     target: Target,
     timeout: Duration,
-    rhythm: Rhythm,
+    pub(super) rhythm: Rhythm,
 }
 
 impl Check {
@@ -80,7 +62,7 @@ impl Check {
     }
 
     /// The same for an endpoint that is stored already.
-    fn stored(labels: &BTreeMap<String, String>) -> Result<Option<Self>, Problem> {
+    pub(super) fn stored(labels: &BTreeMap<String, String>) -> Result<Option<Self>, Problem> {
         let Some(url) = labels.get(CHECK_LABEL) else { return Ok(None) };
         let bad = |label: &str, value: &str, expected: &str| {
             ProblemKind::BadRequest.problem(format!("health check {label} = {value:?}: expected {expected}"))
@@ -197,119 +179,9 @@ impl fmt::Display for Check {
     }
 }
 
-/// Limits the checks that run at the same time.
-#[derive(Debug)]
-struct Slots {
-    all: Semaphore,
-    /// Checks whose last run has failed leave half of the descriptors to the others.
-    failing: Semaphore,
-    prompt: Semaphore,
-}
-
-impl Slots {
-    fn new() -> Self {
-        Self {
-            all: Semaphore::new(CONCURRENT_MAX),
-            failing: Semaphore::new(CONCURRENT_MAX / 2),
-            prompt: Semaphore::new(PROMPT_MAX),
-        }
-    }
-
-    async fn run<T>(&self, check: impl Future<Output = T>, has_failed: bool) -> T {
-        // No semaphore is ever closed.
-        let _failing = if has_failed { self.failing.acquire().await.ok() } else { None };
-        let _descriptor = self.all.acquire().await;
-        let turn = self.prompt.acquire().await;
-        let mut check = pin!(check);
-        if let Ok(result) = timeout(PROMPT, check.as_mut()).await {
-            return result;
-        }
-        drop(turn);
-        check.await
-    }
-}
-
-/// Starts and stops checks as this node's endpoints change.
-pub(super) async fn follow(core: &CoreHandle, mut updates: Updates) -> Result<(), Stopped> {
-    let slots = Arc::new(Slots::new());
-    // Dropping the set ends all checks.
-    let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<OwnEndpoint, (Check, AbortHandle)> = BTreeMap::new();
-    loop {
-        let own = own_endpoints::next(&mut updates).await?;
-        let in_use = own.endpoints.iter().filter(|(_, endpoint)| endpoint.state != EndpointState::Disabled);
-        let checks: BTreeMap<_, _> = in_use
-            .filter_map(|(key, endpoint)| Some((*key, (Check::stored(&endpoint.labels).ok()??, endpoint))))
-            .collect();
-        running.retain(|key, (check, task)| {
-            let stays = checks.get(key).is_some_and(|(wanted, _)| wanted == check);
-            if !stays {
-                task.abort();
-            }
-            stays
-        });
-
-        for (key, (check, endpoint)) in checks {
-            running.entry(key).or_insert_with(|| {
-                let task =
-                    tasks.spawn(repeat(core.clone(), key, check.clone(), Health::of(endpoint), Arc::clone(&slots)));
-                (check, task)
-            });
-        }
-        while tasks.try_join_next().is_some() {}
-    }
-}
-
-/// Runs one check for ever, and writes the health of its endpoint.
-async fn repeat(core: CoreHandle, (network, id): OwnEndpoint, check: Check, health: Health, slots: Arc<Slots>) {
-    let mut state =
-        health::next(Source::Url, &State::new(health, check.rhythm), Event::Restarted, Duration::ZERO).state;
-    // A new endpoint is unhealthy already when its first checks fail. That is logged, too.
-    let mut logged = None;
-    let mut has_failed = false;
-    let began = Instant::now();
-    loop {
-        let result = slots.run(check.run(), has_failed).await;
-        has_failed = result.is_err();
-        let step = health::next(Source::Url, &state, Event::Checked(result.clone().map_err(shorten)), began.elapsed());
-        state = step.state;
-        if step.has_verdict {
-            match core.write(Write::SetHealth { network, id, failure: state.health.failure.clone() }).await {
-                Ok(_) => {
-                    let is_new = logged.replace(result.is_ok()) != Some(result.is_ok());
-                    match result {
-                        Ok(()) if is_new => tracing::info!(endpoint = %id, %check, "endpoint is healthy"),
-                        Err(reason) if is_new => {
-                            tracing::warn!(endpoint = %id, %check, reason, "endpoint is unhealthy");
-                        }
-                        _ => {}
-                    }
-                }
-                Err(WriteRefused::Stopped(_)) => return,
-                // The endpoint is gone. If it comes back before this task is ended, the check has to go on.
-                Err(WriteRefused::Write(_) | WriteRefused::Store(_)) => {}
-            }
-        }
-        sleep(step.look_in).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn check_runs_beside_many_that_hang() {
-        let slots = Arc::new(Slots::new());
-        let mut hanging = JoinSet::new();
-        // The first ones have just begun to hang, and the others do so again and again.
-        for n in 0..2 * CONCURRENT_MAX {
-            let slots = Arc::clone(&slots);
-            hanging.spawn(async move { slots.run(std::future::pending::<()>(), n >= 3 * PROMPT_MAX).await });
-        }
-        tokio::task::yield_now().await;
-        assert_eq!(timeout(Duration::from_secs(180), slots.run(async { 7 }, false)).await, Ok(7));
-    }
 
     fn check(labels: &[(&str, &str)]) -> Result<Option<Check>, String> {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();

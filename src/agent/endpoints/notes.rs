@@ -17,7 +17,7 @@ use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
 use gossipd_core::reserved::{NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
 
-use super::health_checks::Check;
+use super::checker::Checker;
 use super::writes::{drafted, id_of_task};
 use crate::agent::own_endpoints::{self, Own, Updates, is_drained};
 use crate::agent::port_watch::PortWatch;
@@ -28,12 +28,17 @@ use crate::agent::protocol_task::handle::CoreHandle;
 const DRAINED_MAX: usize = 1_024;
 
 /// Follows this node's endpoints, for ever.
-pub(super) async fn follow(core: &CoreHandle, ports: &PortWatch, mut updates: Updates) -> Result<(), Stopped> {
+pub(super) async fn follow(
+    core: &CoreHandle,
+    ports: &PortWatch,
+    checker: &Checker,
+    mut updates: Updates,
+) -> Result<(), Stopped> {
     let mut was_drained = false;
     loop {
         let own = own_endpoints::next(&mut updates).await?;
         if was_drained && !own.is_drained {
-            check_again(core, ports, &own).await;
+            check_again(core, ports, checker, &own).await;
         }
         was_drained = own.is_drained;
 
@@ -51,7 +56,7 @@ pub(super) async fn follow(core: &CoreHandle, ports: &PortWatch, mut updates: Up
 }
 
 /// A server that was restarted at the end of a drain still counts as healthy, as a check needs seconds to notice that.
-async fn check_again(core: &CoreHandle, ports: &PortWatch, own: &Own) {
+async fn check_again(core: &CoreHandle, ports: &PortWatch, checker: &Checker, own: &Own) {
     let noted = own
         .endpoints
         .values()
@@ -59,21 +64,17 @@ async fn check_again(core: &CoreHandle, ports: &PortWatch, own: &Own) {
         .filter(|note| note.reason == NoteReason::Drain);
     let keys: Vec<OwnEndpoint> = noted.map(|note| (note.network, note.id)).collect();
     let sockets = ports.look(&keys).await;
+    let doubts = checker.tell(keys.clone(), Event::Undrained).await;
     for key @ (network, id) in keys {
-        let Some(endpoint) = own.endpoints.get(&key).filter(|own| own.state == EndpointState::Enabled) else {
-            continue;
-        };
-        let result = match Check::of_labels(&endpoint.labels) {
-            Ok(Some(check)) => Event::Checked(check.run().await),
-            _ => ports.looked(key, endpoint, sockets.as_ref()),
-        };
-        let Health { state, failure } =
-            Health::of(endpoint).after(Source::of(&endpoint.labels), [Event::Undrained, result]);
-        if state == EndpointState::Unhealthy {
+        let Some(endpoint) = own.endpoints.get(&key) else { continue };
+        let events = [Event::Undrained, ports.looked(key, endpoint, sockets.as_ref())];
+        let Health { state, failure } = Health::of(endpoint).after(Source::of(&endpoint.labels), events);
+        if (endpoint.state, state) == (EndpointState::Enabled, EndpointState::Unhealthy) {
             // The endpoint may have gone.
             let _ = core.write(Write::SetHealth { network, id, failure }).await;
         }
     }
+    doubts.settled().await;
 }
 
 /// The note that a drain gives to an endpoint. The tasks of a scheduler get none, as they move away.

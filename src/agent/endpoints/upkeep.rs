@@ -7,11 +7,12 @@ use gossipd_core::node::Node;
 use gossipd_core::record::Version;
 use gossipd_core::record::network::NetworkId;
 use gossipd_core::wire::endpoint_delta::Scope;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::check_logins::strip_stored;
-use super::{health_checks, notes};
+use super::checker::{self, Checker, Request};
+use super::notes;
 use crate::agent::event_log::EventLog;
 use crate::agent::own_endpoints::{Own, is_drained};
 use crate::agent::port_watch::PortWatch;
@@ -26,6 +27,7 @@ pub(in crate::agent) async fn run(
     core: CoreHandle,
     event_log: Arc<EventLog>,
     ports: Arc<PortWatch>,
+    (checker, requests): (Checker, mpsc::Receiver<Request>),
     mut stop: watch::Receiver<bool>,
 ) {
     let (sender, own) = watch::channel(None);
@@ -33,9 +35,9 @@ pub(in crate::agent) async fn run(
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         _ = follow(&core, &event_log, sender) => {}
-        _ = async { tokio::join!(strip_stored(&core), health_checks::follow(&core, own.clone())) } => {}
+        _ = async { tokio::join!(strip_stored(&core), checker::follow(&core, own.clone(), requests)) } => {}
         _ = ports.follow(&core, own.clone()) => {}
-        _ = notes::follow(&core, &ports, own.clone()) => {}
+        _ = notes::follow(&core, &ports, &checker, own.clone()) => {}
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use gossipd_client::api::{EndpointSpec, Problem, ProblemKind, check_traffic_labels};
 use gossipd_core::ca::random;
-use gossipd_core::driver::Terms;
+use gossipd_core::driver::{OwnEndpoint, Terms};
 use gossipd_core::health::{Event, Health, Source};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::NodeId;
@@ -18,6 +18,7 @@ use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, En
 use gossipd_core::reserved::Failure;
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
+use super::checker::Doubts;
 use super::health_checks::Check;
 use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
 use crate::agent::convert::parse_endpoint;
@@ -28,7 +29,7 @@ use crate::agent::protocol_task::messages::AckTarget;
 const SPECS_MANY: usize = 256;
 
 /// What was written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Written {
     /// The network.
     pub network: NetworkId,
@@ -36,6 +37,8 @@ pub(crate) struct Written {
     pub ids: Vec<EndpointId>,
     /// The version that the write produced; `None` if it changed nothing.
     pub version: Option<VersionRef>,
+    /// Those that stay usable until their new checks have a result.
+    pub doubts: Doubts,
 }
 
 /// The endpoints of a request, before they have their health.
@@ -47,6 +50,12 @@ pub(crate) struct Parsed {
 }
 
 impl Parsed {
+    /// The endpoints whose checks the daemon runs. The checker has to hear of their write: see [`Event::Repeated`].
+    pub(crate) fn checked(&self) -> Vec<OwnEndpoint> {
+        let checked = self.endpoints.iter().filter(|(_, endpoint)| Source::of(&endpoint.labels) == Source::Url);
+        checked.map(|(id, _)| (self.network, *id)).collect()
+    }
+
     /// The endpoints, each with the health that this write gives it.
     pub(crate) fn with_health(mut self, node: &Node) -> BTreeMap<EndpointId, Endpoint> {
         for (id, look) in self.looks {
@@ -86,9 +95,13 @@ pub(crate) async fn parse_endpoints(
 
     let keys: Vec<_> = endpoints.keys().map(|id| (network, *id)).collect();
     let sockets = membership.ports.look(&keys).await;
-    let wanted = endpoints
-        .iter()
-        .filter(|(_, new)| new.state == EndpointState::Enabled && Source::of(&new.labels) != Source::None);
+    let is_wanted = |new: &Endpoint| match Source::of(&new.labels) {
+        Source::None => false,
+        Source::Port | Source::Url => new.state == EndpointState::Enabled,
+        // `gossipctl` writes it as unhealthy.
+        Source::Command => new.state != EndpointState::Disabled,
+    };
+    let wanted = endpoints.iter().filter(|(_, new)| is_wanted(new));
     let looks = wanted.map(|(id, new)| (*id, membership.ports.looked((network, *id), new, sockets.as_ref()))).collect();
     Ok(Parsed { network, endpoints, looks })
 }
@@ -177,6 +190,7 @@ pub(crate) async fn set_with(
     membership.core.query(move |node| check_own(node, network, &removed)).await??;
 
     let ids = set.endpoints.keys().copied().collect();
+    let checked = set.checked();
     let write = move |node: &Node| {
         let mut set = set.with_health(node);
         adjust(node, network, &mut set);
@@ -184,7 +198,8 @@ pub(crate) async fn set_with(
         Write::Set { network, endpoints: endpoints.chain(remove.into_iter().map(|id| (id, None))).collect() }
     };
     let version = membership.core.write_with(Terms::Plain, write).await?;
-    Ok(Written { network, ids, version })
+    let doubts = membership.checker.tell(checked, Event::Repeated).await;
+    Ok(Written { network, ids, version, doubts })
 }
 
 /// Gives the other nodes up to `deadline` to get a write.
@@ -205,9 +220,11 @@ pub(crate) async fn replace(
     membership.core.query(move |node| check_own(node, network, &[])).await??;
     let parsed = parse_endpoints(membership, network, endpoints).await?;
     let ids = parsed.endpoints.keys().copied().collect();
+    let checked = parsed.checked();
     let write = move |node: &Node| Write::Replace { network, endpoints: parsed.with_health(node) };
     let version = membership.core.write_with(Terms::Plain, write).await?;
-    Ok(Written { network, ids, version })
+    let doubts = membership.checker.tell(checked, Event::Repeated).await;
+    Ok(Written { network, ids, version, doubts })
 }
 
 /// Checks that this node is attached to the network, and that the endpoints to remove are not those of another node or
@@ -292,7 +309,8 @@ pub(crate) async fn change(
     // An endpoint that is enabled keeps its lease.
     let terms = if is_enabling { Terms::Unchanged } else { Terms::Plain };
     let version = membership.core.write_with(terms, write).await?;
-    Ok(Written { network, ids: vec![id], version })
+    let doubts = membership.checker.tell(Vec::from_iter(is_enabling.then_some((network, id))), Event::Enabled).await;
+    Ok(Written { network, ids: vec![id], version, doubts })
 }
 
 /// The write for an endpoint whose removal waits for the disk. It does not bring the endpoint back.

@@ -143,9 +143,14 @@ async fn change(
 
 async fn response(
     membership: &Membership,
-    Written { network, ids, version }: Written,
+    Written { network, ids, mut version, doubts }: Written,
     wait: Option<Duration>,
 ) -> Result<EndpointsResponse, Problem> {
+    if let Some(wait) = wait.filter(|_| !doubts.is_empty()) {
+        let _ = tokio::time::timeout(wait, doubts.settled()).await;
+        // The result of a check is a later version.
+        version = None;
+    }
     let seen = wait_for_acks(membership, Scope::Network(network), version, wait).await?;
     let endpoints = membership.core.query(move |node| api_endpoints(node, network, &ids)).await?;
     Ok(EndpointsResponse { endpoints, seen })

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::response::Response;
 use gossipd_client::api::{Endpoint, LeaseLine, LeaseRequest, PING_LABEL, Problem};
 use gossipd_core::driver::{LeaseId, Terms};
+use gossipd_core::health::Event;
 use gossipd_core::node::{Node, Write};
 use gossipd_core::wire::program_call::ProgramCall;
 use tokio::sync::watch;
@@ -67,6 +68,7 @@ async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: boo
         Some(ProgramCall { request: format!("{}\n", endpoint.labels.get(PING_LABEL)?), task: endpoint.task.clone()? })
     });
     let ids: Vec<_> = parsed.endpoints.keys().copied().collect();
+    let checked = parsed.checked();
     let write = move |node: &Node| {
         let mut endpoints = Vec::new();
         for (id, mut endpoint) in parsed.with_health(node) {
@@ -86,6 +88,7 @@ async fn lease(membership: &Membership, request: LeaseRequest, keeps_states: boo
         Ok::<_, Problem>(LeaseConnection { lease, grace, stopped, core, ping, first: None, is_over: false })
     });
     let mut connection = acquired.await.map_err(Problem::internal)??;
+    membership.checker.tell(checked, Event::Repeated).await;
     connection.first = Some(membership.core.query(move |node| api_endpoints(node, network, &ids)).await?);
     Ok(connection.into_answer())
 }

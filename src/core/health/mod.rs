@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::record::near::tags;
 use crate::record::network::{Endpoint, EndpointState};
 use crate::reserved::{CHECK_LABEL, FILE_LABEL, Failure, Registered, Silence, WATCH_LABEL, WATCH_PORT};
 
@@ -141,6 +142,8 @@ impl SilentPort {
 pub enum Event {
     /// It is written, and its earlier health says nothing about it.
     Registered,
+    /// It gets a new or another check, and keeps its addresses, ports and tags.
+    Changed,
     /// It is written again with the same check.
     Repeated,
     /// An operator or a program enables it.
@@ -162,8 +165,19 @@ pub enum Event {
 impl Event {
     /// What a write of `new` is, if it replaces `old`.
     pub fn of_write(old: Option<&Endpoint>, new: &Endpoint) -> Self {
-        let is_repeated = |old: &Endpoint| Source::of(&new.labels) == Source::Url && check(old).eq(check(new));
-        if old.is_some_and(is_repeated) { Self::Repeated } else { Self::Registered }
+        let source = Source::of(&new.labels);
+        let Some(old) = old.filter(|_| source.is_check()) else { return Self::Registered };
+        let is_same_server = old.service == new.service
+            && old.addresses == new.addresses
+            && old.ports == new.ports
+            && tags(&old.labels).eq(tags(&new.labels));
+        if source == Source::Url && check(old).eq(check(new)) {
+            Self::Repeated
+        } else if is_same_server {
+            Self::Changed
+        } else {
+            Self::Registered
+        }
     }
 }
 
@@ -185,6 +199,8 @@ pub struct State {
     doubt: Option<Silence>,
     /// Until then the server is expected to start. A pass ends that.
     starting_until: Duration,
+    /// Until then an unhealthy endpoint is checked at least as often as by default.
+    awaited_until: Duration,
     /// Since when the reason in `health` is the stored one.
     reason_since: Option<Duration>,
     silent_since: Option<Duration>,
@@ -202,6 +218,7 @@ impl State {
             failures: 0,
             doubt: None,
             starting_until: Duration::ZERO,
+            awaited_until: Duration::ZERO,
             reason_since: None,
             silent_since: None,
             is_taken_out: false,
@@ -232,7 +249,8 @@ pub fn next(source: Source, state: &State, event: Event, now: Duration) -> Step 
     let mut has_verdict = false;
     match event {
         Event::Registered => state.register(source, now),
-        Event::Repeated => state.repeat(),
+        Event::Changed => state.change(source, now),
+        Event::Repeated => state.repeat(now),
         Event::Enabled => state.enable(source, now),
         // No other event undoes the decision of an operator.
         _ if state.health.state == EndpointState::Disabled => {}
@@ -257,16 +275,29 @@ impl State {
         self.expect_start(now);
     }
 
-    fn repeat(&mut self) {
-        if self.health.state == EndpointState::Disabled {
+    /// A playbook may give all machines a check in the same second, so a server that serves stays in use until the first result.
+    fn change(&mut self, source: Source, now: Duration) {
+        if self.health.state == EndpointState::Enabled {
+            self.health = Health::ENABLED;
+            self.expect_start(now);
+        } else {
+            self.register(source, now);
+        }
+    }
+
+    fn repeat(&mut self, now: Duration) {
+        if self.health.state != EndpointState::Enabled {
             self.health.state = EndpointState::Unhealthy;
+            self.awaited_until = now + STARTING_MAX;
         }
     }
 
     fn enable(&mut self, source: Source, now: Duration) {
         match source {
             Source::Url | Source::Command if self.health.state == EndpointState::Enabled => return,
-            Source::Url | Source::Command => self.health.state = EndpointState::Unhealthy,
+            Source::Url => self.health.state = EndpointState::Unhealthy,
+            // The missing reason tells `gossipctl` that its check is awaited.
+            Source::Command => self.health = Health::UNCHECKED,
             Source::Port => self.health = Health::ENABLED,
             Source::None => self.health.state = EndpointState::Enabled,
         }
@@ -290,6 +321,7 @@ impl State {
 
     fn expect_start(&mut self, now: Duration) {
         self.starting_until = now + STARTING_MAX;
+        self.awaited_until = now + STARTING_MAX;
         self.doubt = Some(Silence::Starting);
     }
 
@@ -360,7 +392,14 @@ impl State {
         } else {
             self.silent_since.is_some_and(|since| now < since + STARTING_MAX)
         };
-        if is_starting { STARTING_INTERVAL } else { self.rhythm.interval.unwrap_or(CHECK_INTERVAL_DEFAULT) }
+        let interval = self.rhythm.interval.unwrap_or(CHECK_INTERVAL_DEFAULT);
+        if is_starting {
+            STARTING_INTERVAL
+        } else if self.health.state == EndpointState::Unhealthy && now < self.awaited_until {
+            interval.min(CHECK_INTERVAL_DEFAULT)
+        } else {
+            interval
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The rules of an endpoint's health, as a table.
 
 use super::*;
-use crate::reserved::{CHECK_INTERVAL_LABEL, REGISTERED_LABEL};
+use crate::reserved::{CHECK_INTERVAL_LABEL, REGISTERED_LABEL, TAGS_LABEL};
 
 /// The rules as stories. A heading has the source, the first health, and the interval in seconds, the fall and the rise if they are
 /// not the defaults. A row has a time in seconds, an event, the health after it, and the seconds until the next look.
@@ -30,6 +30,34 @@ url enabled 5 2 3            # Results count in a row, but the first pass is eno
   20 pass        failed:a   5
   25 pass        failed:a   5
   30 pass        enabled    5
+
+url enabled                  # A server that serves stays in use until its new check has a result. That result decides.
+   0 changed     enabled    0
+   1 pass        enabled    2
+   2 changed     enabled    0
+   3 fail:a      failed:a   0.25
+   4 changed     unchecked  0
+
+url disabled 300 2 2         # For a minute after a registration, a boot or `enable`, a long interval does not apply.
+   0 registered  unchecked  0
+   0 fail:a      unchecked  2
+   2 pass        unchecked  2
+   4 pass        enabled    300
+ 304 fail:a      enabled    300
+ 604 fail:a      failed:a   300
+ 700 enabled     failed:a   0
+ 700 fail:a      failed:a   2
+ 760 fail:a      failed:a   300
+ 800 repeated    failed:a   2
+ 900 booted      failed:a   0
+ 959 fail:a      failed:a   2
+
+command failed:a 300 2 1
+   0 enabled     unchecked  0
+   0 fail:a      unchecked  2
+   2 pass        enabled    300
+   3 changed     enabled    0
+   3 fail:b      failed:b   2
 
 url failed:a                 # The same check keeps its result.
    0 repeated    failed:a   2
@@ -102,6 +130,7 @@ fn health(word: &str) -> Health {
 fn event(word: &str) -> Event {
     match word.split_once(':').unwrap_or((word, "")) {
         ("registered", _) => Event::Registered,
+        ("changed", _) => Event::Changed,
         ("repeated", _) => Event::Repeated,
         ("enabled", _) => Event::Enabled,
         ("undrained", _) => Event::Undrained,
@@ -186,10 +215,19 @@ fn write_is_told_by_what_it_changes() {
     let mut failed = checked.clone();
     health("failed:a").store_in(&mut failed);
     let tuned = endpoint(&[(CHECK_LABEL, "tcp://h:1"), (CHECK_INTERVAL_LABEL, "5s")]);
+    let watched = endpoint(&[(WATCH_LABEL, "port")]);
+    let by_command = endpoint(&[(REGISTERED_LABEL, "check-command")]);
+    let tagged = endpoint(&[(CHECK_LABEL, "tcp://h:1"), (TAGS_LABEL, "primary")]);
+    let moved = Endpoint { addresses: vec!["10.0.0.1/32".parse().unwrap()], ..watched.clone() };
     for (old, new, expected) in [
         (None, &checked, Event::Registered),
         (Some(&failed), &checked, Event::Repeated),
-        (Some(&checked), &tuned, Event::Registered),
+        (Some(&checked), &tuned, Event::Changed),
+        (Some(&watched), &checked, Event::Changed),
+        (Some(&watched), &by_command, Event::Changed),
+        (Some(&checked), &watched, Event::Registered),
+        (Some(&watched), &tagged, Event::Registered),
+        (Some(&moved), &checked, Event::Registered),
     ] {
         assert_eq!(Event::of_write(old, new), expected, "{old:?} {new:?}");
     }

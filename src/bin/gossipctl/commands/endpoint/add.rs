@@ -14,23 +14,24 @@ use std::ffi::OsString;
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::Args;
-use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
+use gossipd_core::health::Rhythm;
 use gossipd_core::reserved::{NO_CHECK, REGISTERED_LABEL, Registered, WATCH_LABEL, WATCH_PORT, idle_monitor_label};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
+use super::command_check::CommandCheck;
 use super::retire::DISABLE_DEADLINE;
 use crate::api::{
-    CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_LOGIN_REFUSAL, CHECK_RISE_DEFAULT,
-    CHECK_TIMEOUT_DEFAULT, CheckSettings, Endpoint, EndpointFilter, EndpointSpec, EndpointsRequest, EndpointsResponse,
-    LeaseRequest, Port, check_without_login,
+    CHECK_FAILURE_LABEL, CHECK_FALL_DEFAULT, CHECK_HOST_LABEL, CHECK_INTERVAL_DEFAULT, CHECK_LOGIN_REFUSAL,
+    CHECK_RISE_DEFAULT, CHECK_TIMEOUT_DEFAULT, CheckSettings, Endpoint, EndpointFilter, EndpointSpec, EndpointsRequest,
+    EndpointsResponse, LeaseRequest, Port, check_without_login,
 };
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::loopback::{self, Listens};
@@ -39,7 +40,7 @@ use crate::options::{TrafficArgs, WaitArgs, address, duration, key_value, publis
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::record::dns_problem;
 use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK, Protocol};
-use crate::{shell, ufw};
+use crate::ufw;
 
 /// Pause before a lost lease is taken again.
 const LEASE_PAUSE: Duration = Duration::from_millis(500);
@@ -147,13 +148,6 @@ async fn replaced_ports(client: &Client, network: &str, spec: &EndpointSpec) -> 
     Some(lost.join(", ")).filter(|text| !text.is_empty())
 }
 
-/// Periodic check by a command.
-struct CommandCheck {
-    command: String,
-    timeout: Duration,
-    rhythm: Rhythm,
-}
-
 /// Runs `endpoint add`.
 pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure> {
     let AddArgs {
@@ -205,6 +199,9 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         let mut outcome =
             Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
         for endpoint in &endpoints {
+            if let Some(reason) = endpoint.labels.get(CHECK_FAILURE_LABEL).filter(|_| check.is_some()) {
+                outcome.warnings.push(format!("the check of {service} fails, so it gets no traffic: {reason}"));
+            }
             if let Listens::OnLoopbackOnly(finding) = loopback::probe(endpoint).await {
                 outcome.warnings.push(format!("{}; {}", finding.what, finding.remedy));
             }
@@ -262,7 +259,7 @@ async fn hold(
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let lease = client.lease(&request).await?;
-    let Some(id) = lease.endpoints().first().map(|endpoint| endpoint.id) else {
+    let Some((id, first)) = lease.endpoints().first().map(|endpoint| (endpoint.id, endpoint.state)) else {
         return Err(Failure::new(Exit::Failed, "the daemon has leased no endpoint"));
     };
     let mut child = match start(command) {
@@ -279,7 +276,7 @@ async fn hold(
     let checks = async {
         let repeated = async {
             match &check {
-                Some(check) => check.repeat(client, id).await,
+                Some(check) => check.repeat(client, id, first).await,
                 None => pending().await,
             }
         };
@@ -387,63 +384,6 @@ async fn keep_lease(
             }
         };
         lease.endpoints().iter().for_each(|endpoint| id.set(endpoint.id));
-    }
-}
-
-/// Tells the daemon the result of a check.
-async fn report(client: &Client, id: EndpointId, result: Result<(), String>) -> Result<EndpointsResponse, ClientError> {
-    let id = id.to_string();
-    let Err(reason) = result else { return client.change_endpoint(&id, None, EndpointAction::Pass, None).await };
-    client.fail_endpoint(&id, &reason).await
-}
-
-/// Returns when an endpoint whose check has passed is unhealthy: `endpoint enable` has made it wait for a new result.
-async fn awaits_check(client: &Client, id: &Cell<EndpointId>) {
-    loop {
-        sleep(PROBE_PAUSE).await;
-        let endpoint = client.endpoint(&id.get().to_string(), None).await;
-        if endpoint.is_ok_and(|endpoint| endpoint.state == EndpointState::Unhealthy) {
-            return;
-        }
-    }
-}
-
-impl CommandCheck {
-    /// Runs the command for ever, and reports the health. A report that fails is a warning, and is repeated with the next result.
-    async fn repeat(&self, client: &Client, id: &Cell<EndpointId>) {
-        let mut state = State::new(Health::UNCHECKED, self.rhythm);
-        let mut warned = None;
-        let began = Instant::now();
-        loop {
-            let result = self.run().await;
-            let step = health::next(Source::Command, &state, Event::Checked(result.clone()), began.elapsed());
-            state = step.state;
-            if step.has_verdict {
-                let error = report(client, id.get(), result).await.err().map(|error| error.to_string());
-                if let Some(error) = error.as_ref().filter(|_| error != warned) {
-                    warn(&format!("the result of the check cannot be reported; trying again: {error}"));
-                }
-                warned = error;
-            }
-            if step.has_verdict && state.health == Health::ENABLED {
-                let _ = timeout(step.look_in, awaits_check(client, id)).await;
-            } else {
-                sleep(step.look_in).await;
-            }
-        }
-    }
-
-    /// Runs the command once.
-    ///
-    /// # Errors
-    /// Why the check fails.
-    async fn run(&self) -> Result<(), String> {
-        match shell::run(&self.command, Stdio::null(), self.timeout).await {
-            Ok(Some(status)) if status.success() => Ok(()),
-            Ok(Some(status)) => Err(format!("the check command ended with {status}")),
-            Ok(None) => Err(format!("no result within {:?}", self.timeout)),
-            Err(error) => Err(format!("cannot run sh: {error}")),
-        }
     }
 }
 

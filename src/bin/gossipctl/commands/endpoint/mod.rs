@@ -2,6 +2,7 @@
 
 mod add;
 mod change;
+mod command_check;
 mod disable;
 mod enable;
 mod inspect;

@@ -1,0 +1,90 @@
+//! What a new check, `enable` and TLS do to the health of an endpoint.
+
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Sender, channel};
+use std::{fs, thread};
+
+use crate::harness::{Node, Running, disable, wait_for, wait_for_output};
+use crate::port_watch::{Server, state, wait_for_state};
+
+fn manager() -> Node {
+    let node = Node::started("one");
+    node.init();
+    node
+}
+
+fn answer(mut stream: impl Read + Write, status: u16) {
+    BufReader::new(&mut stream).lines().map_while(Result::ok).find(String::is_empty);
+    let _ = write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").and_then(|()| stream.flush());
+}
+
+/// A page that answers each request when it gets a status. Returns its URL.
+fn held_page(node: &Node) -> (String, Sender<u16>) {
+    let listener = TcpListener::bind((node.ip, 0)).unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let (sender, statuses) = channel();
+    thread::spawn(move || {
+        listener.incoming().zip(statuses).for_each(|(stream, status)| answer(stream.unwrap(), status))
+    });
+    (url, sender)
+}
+
+#[test]
+fn serving_endpoint_stays_usable_until_its_new_check_has_a_result_and_wait_returns_with_it() {
+    let node = manager();
+    let server = Server::registered(&node, "web");
+    let port = server.port();
+    let add = |name: &str, url: &str, more: &[&str]| {
+        let slow = ["--check-timeout", "5m", "--check-interval", "1h"];
+        node.ctl(&[&["endpoint", "add", name, "--port", &port, "--check", url], &slow[..], more].concat())
+    };
+
+    let (url, statuses) = held_page(&node);
+    add("web", &url, &[]).ok();
+    add("new", &url, &[]).ok();
+    assert_eq!([state(&node, "web"), state(&node, "new")], ["enabled", "unhealthy"]);
+    [200, 200].into_iter().for_each(|status| statuses.send(status).unwrap());
+    wait_for_state(&node, "new", "enabled");
+    add("new", &held_page(&node).0, &["--tag", "primary"]).ok();
+    assert_eq!(state(&node, "new"), "unhealthy", "the old result says nothing about a new role");
+
+    let (url, statuses) = held_page(&node);
+    thread::scope(|scope| {
+        let waiting = scope.spawn(|| add("web", &url, &["--wait=5m"]));
+        wait_for_output(&node, &["endpoint", "inspect", "web"], &url);
+        assert!(state(&node, "web") == "enabled" && !waiting.is_finished());
+        statuses.send(503).unwrap();
+        assert!(waiting.join().unwrap().stderr.contains("HTTP status 503"));
+    });
+    assert_eq!(state(&node, "web"), "unhealthy");
+}
+
+#[test]
+fn long_interval_does_not_keep_a_server_out_after_enable() {
+    let node = manager();
+    let mut server = Server::start(&node);
+    let (port, url) = (server.port(), format!("tcp://{}", server.addr));
+    let flag = node.dir().join("serves");
+    let add = |name| ["endpoint", "add", name, "--port", &port, "--check-interval", "1h", "--check-fall", "1"];
+    fs::write(&flag, "").unwrap();
+    node.ctl(&[&add("url")[..], &["--check", &url]].concat()).ok();
+    let command = format!("test -e {}", flag.display());
+    let _held = Running::start(&mut node.ctl_command(&[&add("command")[..], &["--check-command", &command]].concat()));
+    let names = ["url", "command"];
+    names.iter().for_each(|name| wait_for_state(&node, name, "enabled"));
+
+    names.iter().for_each(|name| disable(&node, &[name]));
+    server.stop();
+    fs::remove_file(&flag).unwrap();
+    for name in names {
+        node.ctl(&["endpoint", "enable", "--detach", name]).ok();
+        wait_for("a failed check", || {
+            let endpoint = node.get(&format!("/v1/endpoints/{name}")).body;
+            if endpoint.contains("gossipd.check.failure") { Ok(()) } else { Err(endpoint) }
+        });
+    }
+    server.listen();
+    fs::write(&flag, "").unwrap();
+    names.iter().for_each(|name| wait_for_state(&node, name, "enabled"));
+}
