@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::{fs, thread};
 
@@ -74,7 +75,9 @@ fn long_interval_does_not_keep_a_server_out_after_enable() {
     let names = ["url", "command"];
     names.iter().for_each(|name| wait_for_state(&node, name, "enabled"));
 
-    names.iter().for_each(|name| disable(&node, &[name]));
+    for name in names {
+        disable(&node, &[name]);
+    }
     server.stop();
     fs::remove_file(&flag).unwrap();
     for name in names {
@@ -87,4 +90,32 @@ fn long_interval_does_not_keep_a_server_out_after_enable() {
     server.listen();
     fs::write(&flag, "").unwrap();
     names.iter().for_each(|name| wait_for_state(&node, name, "enabled"));
+}
+
+#[test]
+fn check_over_tls_takes_any_certificate_and_names_its_site() {
+    let node = manager();
+    let certified = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        let key = rustls::pki_types::PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
+        #[allow(deprecated, reason = "it lacks only post-quantum algorithms")]
+        let builder = rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let builder = builder.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
+        let config = Arc::new(builder.with_single_cert(vec![certified.cert.der().clone()], key).unwrap());
+        let listener = TcpListener::bind((node.ip, 0)).unwrap();
+        let url = format!("https://{}/health", listener.local_addr().unwrap());
+        thread::spawn(move || {
+            for mut stream in listener.incoming().map(Result::unwrap) {
+                let mut tls = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
+                let _ = tls.complete_io(&mut stream);
+                let status = if tls.server_name() == Some("shop.example") { 200 } else { 421 };
+                answer(rustls::StreamOwned::new(tls, stream), status);
+            }
+        });
+
+        node.ctl(&["endpoint", "add", "web", "--port", "443", "--check", &url]).ok();
+        wait_for_output(&node, &["endpoint", "ls"], "HTTP status 421");
+        node.ctl(&["endpoint", "add", "web", "--port", "443", "--check", &url, "--check-host", "shop.example"]).ok();
+        wait_for_state(&node, "web", "enabled");
+    }
 }

@@ -119,11 +119,11 @@ fn invalid_check_or_network_change_is_refused() {
     let node = Node::started("one");
     node.init();
     let add = |flags: &[&str]| node.ctl(&[&["endpoint", "add", "web"], flags].concat());
-    add(&["--port", "80", "--check", "https://h/"]).fails(1, &["\"https://h/\"", "tcp://HOST:PORT"]);
+    add(&["--port", "80", "--check", "ftp://h/"]).fails(1, &["\"ftp://h/\"", "tcp://HOST:PORT"]);
     add(&["--port", "80", "--check-interval", "1s"]).fails(2, &["add --check or --check-command"]);
     add(&["--port", "http"]).fails(2, &["\"http\" is not a port; expected 80 or 53/udp"]);
     add(&[]).fails(2, &["--port"]);
-    let disabled = r#"{"set":[{"task":"web","state":"disabled","labels":{"gossipd.check":"https://h/"}}]}"#;
+    let disabled = r#"{"set":[{"task":"web","state":"disabled","labels":{"gossipd.check":"ftp://h/"}}]}"#;
     let response = node.post("/v1/networks/host/endpoints", disabled);
     assert!(response.status == 400 && response.body.contains("tcp://HOST:PORT"), "{response:?}");
     node.ctl(&["network", "detach", "host"]).fails(1, &["network host is built in"]);

@@ -1,4 +1,4 @@
-//! Health checks of this node's endpoints, over TCP and HTTP.
+//! Health checks of this node's endpoints, over TCP, HTTP and HTTPS.
 //!
 //! The labels of an endpoint define its check (`api::CHECK_LABEL` and the labels after it). So the check is stored with
 //! the endpoint, goes with it, and is visible on all nodes. Only the endpoint's own node runs it: see [`checker`](super::checker).
@@ -18,8 +18,11 @@ use hyper::client::conn::http1;
 use hyper::http::uri::Authority;
 use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use super::unverified_tls;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
@@ -33,6 +36,8 @@ enum Target {
     Tcp,
     /// `GET` of this path must answer with a status from 200 to 399.
     Http(String),
+    /// The same over TLS.
+    Https(String),
     /// The port of this URL is no port. Such a check is refused, but may be stored, and then fails.
     BadPort(String),
 }
@@ -67,20 +72,19 @@ impl Check {
         let bad = |label: &str, value: &str, expected: &str| {
             ProblemKind::BadRequest.problem(format!("health check {label} = {value:?}: expected {expected}"))
         };
-        let expected = "http://HOST[:PORT]/PATH or tcp://HOST:PORT";
+        let expected = "http://HOST[:PORT]/PATH, https://HOST[:PORT]/PATH or tcp://HOST:PORT";
         let uri: Uri = url.parse().map_err(|_| bad(CHECK_LABEL, url, expected))?;
         let (host, port) = (uri.host().filter(|host| !host.is_empty()), uri.port_u16());
         // `Uri` reads an invalid port as no port.
         let after_host =
             uri.authority().and_then(|authority| authority.as_str().rsplit('@').next()?.strip_prefix(host?));
+        let path = uri.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string);
         let (target, port) = match (uri.scheme_str(), port) {
-            (Some("http" | "tcp"), None) if !matches!(after_host, None | Some("" | ":")) => {
+            (Some("http" | "https" | "tcp"), None) if !matches!(after_host, None | Some("" | ":")) => {
                 (Target::BadPort(url.clone()), 0)
             }
-            (Some("http"), port) => {
-                let path = uri.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string);
-                (Target::Http(path), port.unwrap_or(80))
-            }
+            (Some("http"), port) => (Target::Http(path), port.unwrap_or(80)),
+            (Some("https"), port) => (Target::Https(path), port.unwrap_or(443)),
             (Some("tcp"), Some(port)) if matches!(uri.path(), "" | "/") => (Target::Tcp, port),
             _ => return Err(bad(CHECK_LABEL, url, expected)),
         };
@@ -135,13 +139,17 @@ impl Check {
             match &self.target {
                 Target::Tcp => connect.await.map(drop),
                 Target::Http(path) => self.get(connect.await?, path).await,
+                Target::Https(path) => {
+                    let stream = unverified_tls::connect(connect.await?, &self.host).await;
+                    self.get(stream.map_err(|error| format!("TLS: {error}"))?, path).await
+                }
                 Target::BadPort(url) => Err(bad_port(url)),
             }
         };
         timeout(self.timeout, attempt).await.unwrap_or_else(|_| Err(format!("no answer within {:?}", self.timeout)))
     }
 
-    async fn get(&self, stream: TcpStream, path: &str) -> Result<(), String> {
+    async fn get(&self, stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> Result<(), String> {
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let request = Request::get(path)
@@ -174,6 +182,7 @@ impl fmt::Display for Check {
         match &self.target {
             Target::Tcp => write!(f, "tcp://{}", self.address),
             Target::Http(path) => write!(f, "http://{}{path}", self.address),
+            Target::Https(path) => write!(f, "https://{}{path}", self.address),
             Target::BadPort(url) => f.write_str(url),
         }
     }
@@ -195,6 +204,7 @@ mod tests {
             ("http://127.0.0.1/health", "http://127.0.0.1:80/health"),
             ("http://web:8080?x=1", "http://web:8080/?x=1"),
             ("http://[::1]:81/", "http://[::1]:81/"),
+            ("https://127.0.0.1/health", "https://127.0.0.1:443/health"),
             ("tcp://10.0.0.5:5432", "tcp://10.0.0.5:5432"),
         ] {
             assert_eq!(check(&[(CHECK_LABEL, url)]).unwrap().unwrap().to_string(), shown);
@@ -234,7 +244,7 @@ mod tests {
 
     #[test]
     fn invalid_check_is_refused_with_its_label_and_value() {
-        for url in ["https://h/", "tcp://h", "tcp://h:1/path", "h:80", "http://", "", "http://a b/"] {
+        for url in ["ftp://h/", "tcp://h", "tcp://h:1/path", "h:80", "http://", "", "http://a b/"] {
             let error = check(&[(CHECK_LABEL, url)]).unwrap_err();
             assert!(error.contains(&format!("{url:?}")) && error.contains("tcp://HOST:PORT"), "{error}");
         }

@@ -10,5 +10,6 @@ pub(super) mod health_checks;
 pub(super) mod listing;
 mod notes;
 pub(super) mod references;
+mod unverified_tls;
 pub(super) mod upkeep;
 pub(super) mod writes;

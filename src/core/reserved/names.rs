@@ -74,7 +74,7 @@ names! {
     CONFIGS_LABEL = "gossipd.configs", Label, User, 8;
     /// Label of a service with one replica: `true` lets it run the same program on the same files as another such service.
     ALLOW_TWIN_LABEL = "gossipd.allow-twin", Label, User, 11;
-    /// Label of an endpoint with its health check: `http://HOST[:PORT]/PATH` or `tcp://HOST:PORT`. The endpoint's node runs the check.
+    /// Label of an endpoint with its health check: `http[s]://HOST[:PORT]/PATH` or `tcp://HOST:PORT`. The endpoint's node runs the check.
     CHECK_LABEL = "gossipd.check", Label, User, 1;
     /// Label with the time between two checks. Default: "2s".
     CHECK_INTERVAL_LABEL = "gossipd.check.interval", Label, User, 1;

@@ -88,7 +88,7 @@ pub(crate) struct AddArgs {
     label: Vec<(String, String)>,
     #[command(flatten)]
     traffic: Box<TrafficArgs>,
-    /// Health check of the daemon: http://HOST[:PORT]/PATH, tcp://HOST:PORT or none. Without this option, once a server has
+    /// Health check of the daemon: http[s]://HOST[:PORT]/PATH, tcp://HOST:PORT or none. Without this option, once a server has
     /// listened on the port, the endpoint is unhealthy while none does
     #[arg(long, value_name = "URL", conflicts_with = "check_command")]
     check: Option<String>,
