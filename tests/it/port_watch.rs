@@ -179,6 +179,23 @@ fn watch_leaves_alone_what_has_never_listened_is_not_local_has_opted_out_or_come
 }
 
 #[test]
+fn list_of_peers_keeps_a_member_that_does_not_listen_and_other_lists_drop_it() {
+    let nodes = in_parallel(["one", "two", "client"], Node::started);
+    form_cluster(&nodes);
+    let mut servers = [0, 1].map(|at| Server::registered(&nodes[at], "store"));
+    let template = nodes[0].dir().join("lists.j2");
+    fs::write(&template, "{{ services[0].endpoints | length }} {{ services[0].servers | length }}").unwrap();
+    let render = ["render", "--template", template.to_str().unwrap(), "--output", "-", "--once"];
+
+    servers[1].stop();
+    for (node, lengths) in nodes.iter().zip(["2 1", "2 1", "1 1"]) {
+        wait_for_output(node, &render, lengths);
+    }
+    disable(&nodes[1], &["store"]);
+    wait_for_output(&nodes[0], &render, "1 1");
+}
+
+#[test]
 fn server_that_listens_for_ipv6_only_does_not_serve_an_ipv4_address() {
     let node = manager();
     let mut server = Server::registered(&node, "web");

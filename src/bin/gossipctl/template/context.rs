@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL, exported_labels};
-use gossipd_core::traffic::{Scraped, scrape_targets};
+use gossipd_core::traffic::{Scraped, is_only_silent, scrape_targets};
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
 use super::slips::{record, with_records};
 use super::substitutes::Selectors;
 use crate::api::{Endpoint, Member, Offer, Port, nearness, tags, weight};
-use crate::record::network::Protocol;
+use crate::record::network::{EndpointState, Protocol};
 use crate::record::{NodeId, Status};
 
 /// Names that every machine has for itself.
@@ -35,9 +35,10 @@ pub(crate) struct ServiceView {
     pub(crate) name: String,
     /// The name for nginx and HAProxy: valid, and unique whatever the case.
     pub(crate) config_name: String,
-    /// Each port of each usable endpoint. If there is none, those of the [last resort](LastResort).
+    /// Each port of each usable endpoint. If there is none, those of the [last resort](LastResort). On a node that has an endpoint of
+    /// the service, see [`offer_to_peer`].
     pub(crate) endpoints: Vec<EndpointView>,
-    /// The same for TCP, each address and port once.
+    /// Those for clients over TCP, each address and port once.
     pub(crate) servers: Vec<EndpointView>,
     /// What Prometheus should scrape: like `servers`, but with the failed ones. See [`Context::with_targets`].
     pub(crate) targets: Vec<EndpointView>,
@@ -82,6 +83,15 @@ pub(crate) struct Listed {
     pub(crate) service: String,
     place: (IpAddr, u16, Protocol),
     task: String,
+    /// It is in `servers`, not in `endpoints`. A peer that starts is in `endpoints` first.
+    is_server: bool,
+}
+
+impl Listed {
+    /// Whether no further list is to get this port.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_server || self.place.2 != Protocol::Tcp
+    }
 }
 
 impl ServiceView {
@@ -134,9 +144,9 @@ impl EndpointView {
             && self.labels.named_by(selectors).eq(other.labels.named_by(selectors))
     }
 
-    fn listed_in(&self, service: &ServiceView) -> Listed {
+    fn listed_in(&self, service: &ServiceView, is_server: bool) -> Listed {
         let place = (self.address, self.port, self.protocol);
-        Listed { owner: self.owner, service: service.name.clone(), place, task: self.task.clone() }
+        Listed { owner: self.owner, service: service.name.clone(), place, task: self.task.clone(), is_server }
     }
 }
 
@@ -246,6 +256,15 @@ fn with_irreplaceable_first(
     adapted
 }
 
+/// The offer of an endpoint to another member of its service. A member that restarts stays a peer: if each change of the list restarts
+/// the members, they would otherwise restart each other without end.
+fn offer_to_peer(endpoint: &Endpoint, owner: &Member) -> Option<Offer> {
+    if !is_only_silent(endpoint.state, &endpoint.labels) {
+        return endpoint.offer(owner);
+    }
+    Endpoint { state: EndpointState::Enabled, ..endpoint.clone() }.offer(owner)
+}
+
 /// One view for each port of the endpoint.
 fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView> {
     let task = endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string());
@@ -333,26 +352,31 @@ impl Context {
                 continue;
             }
             let listed = by_service.entry(service.name.clone()).or_default();
-            if let Some(owner) = owners.get(&endpoint.node)
-                && let Some(offer) = endpoint.offer(owner)
-            {
-                listed.push((offer, endpoint, *owner));
-            }
+            listed.extend(owners.get(&endpoint.node).map(|owner| (endpoint, *owner)));
         }
         let near = nearness(members.iter().copied());
-        let names: Vec<_> = by_service.keys().cloned().collect();
-        let services = by_service.into_iter().zip(config_names(&names)).map(|((name, listed), config_name)| {
+        let offered = |all: &[(&Endpoint, &Member)], offer_of: fn(&Endpoint, &Member) -> Option<Offer>| {
             let mut offered = Vec::new();
             for offer in [Offer::Usable, Offer::LastResort] {
-                let alike = listed.iter().filter(|(of, ..)| *of == offer);
-                let priorities =
-                    near.priorities(alike.clone().map(|(_, endpoint, _)| (endpoint.node, &endpoint.labels)));
-                let views =
-                    alike.zip(priorities).flat_map(|((_, endpoint, owner), priority)| views(endpoint, owner, priority));
+                let alike =
+                    Vec::from_iter(all.iter().filter(|(endpoint, owner)| offer_of(endpoint, owner) == Some(offer)));
+                let priorities = near.priorities(alike.iter().map(|(endpoint, _)| (endpoint.node, &endpoint.labels)));
+                let views = alike
+                    .iter()
+                    .zip(priorities)
+                    .flat_map(|((endpoint, owner), priority)| views(endpoint, owner, priority));
                 offered.extend(views.map(|view| (offer, view)));
             }
-            let endpoints = best(offered.iter(), last_resort);
-            let mut servers = best(offered.iter().filter(|(_, view)| view.protocol == Protocol::Tcp), last_resort);
+            offered
+        };
+        let names: Vec<_> = by_service.keys().cloned().collect();
+        let services = by_service.into_iter().zip(config_names(&names)).map(|((name, all), config_name)| {
+            let for_clients = offered(&all, Endpoint::offer);
+            let lists_peers = all.iter().any(|(_, owner)| owner.is_self)
+                && all.iter().any(|(endpoint, _)| is_only_silent(endpoint.state, &endpoint.labels));
+            let for_peers = lists_peers.then(|| offered(&all, offer_to_peer));
+            let endpoints = best(for_peers.as_ref().unwrap_or(&for_clients).iter(), last_resort);
+            let mut servers = best(for_clients.iter().filter(|(_, view)| view.protocol == Protocol::Tcp), last_resort);
             servers.dedup_by_key(|server| (server.address, server.port));
             ServiceView { name, config_name, endpoints, servers: from_zero(servers), targets: Vec::new() }
         });
@@ -459,8 +483,9 @@ impl Context {
     /// The endpoints of some nodes.
     pub(crate) fn listed(&self, of: impl Fn(&NodeId) -> bool + Copy) -> impl Iterator<Item = Listed> {
         self.services.iter().flat_map(move |service| {
-            let views = service.endpoints.iter().chain(&service.servers);
-            views.filter(move |view| of(&view.owner)).map(|view| view.listed_in(service))
+            let endpoints = service.endpoints.iter().map(|view| view.listed_in(service, false));
+            let servers = service.servers.iter().map(|view| view.listed_in(service, true));
+            endpoints.chain(servers).filter(move |listed| of(&listed.owner))
         })
     }
 
@@ -472,22 +497,22 @@ impl Context {
         let services = self.services.iter().filter_map(|service| {
             let known =
                 former.services.get(former.services.binary_search_by(|known| known.name.cmp(&service.name)).ok()?)?;
-            let both = |known: &[EndpointView], present: &[EndpointView]| {
+            let both = |known: &[EndpointView], present: &[EndpointView], is_server| {
                 if known == present {
                     return from_zero(present.to_vec());
                 }
                 let known: BTreeMap<_, _> = known.iter().map(|view| (view.key(), view)).collect();
                 let kept = present.iter().filter_map(|view| match known.get(&view.key()) {
                     Some(known) => Some(EndpointView { priority: view.priority, ..(*known).clone() }),
-                    None => returned.contains(&view.listed_in(service)).then(|| view.clone()),
+                    None => returned.contains(&view.listed_in(service, is_server)).then(|| view.clone()),
                 });
                 from_zero(kept.collect())
             };
             Some(ServiceView {
                 name: service.name.clone(),
                 config_name: service.config_name.clone(),
-                endpoints: both(&known.endpoints, &service.endpoints),
-                servers: both(&known.servers, &service.servers),
+                endpoints: both(&known.endpoints, &service.endpoints, false),
+                servers: both(&known.servers, &service.servers, true),
                 targets: service.targets.clone(),
             })
         });

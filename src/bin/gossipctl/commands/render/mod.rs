@@ -59,9 +59,9 @@ Examples:
 
 Variables of a template:
   services   NAME and ENDPOINTS of each service: those that can take traffic, with address, port, protocol, hostport, node,
-             task, labels, weight, and priority: 0 if it takes the traffic of this machine. SERVERS are those over TCP, each
-             address and port once. TARGETS also has the failed ones, for Prometheus. CONFIG_NAME is valid in
-             configuration files
+             task, labels, weight, and priority: 0 if it takes the traffic of this machine. On a node of the service, ENDPOINTS
+             keeps peers that do not listen. SERVERS, for proxies, drops them, and has each TCP address and port once.
+             TARGETS also has the failed ones, for Prometheus. CONFIG_NAME is valid in configuration files
   nodes      nodes that have not left: hostname, ip, status, availability, role, labels, id, in_hosts
 MiniJinja's syntax: {% for service in services %}{{ service.name }}{% endfor %}";
 

@@ -41,7 +41,7 @@ impl Resting {
         let key = |listed: &Listed| (listed.owner, listed.service.clone());
         let new = present.listed(is_concerned).filter(|listed| !known.contains(listed));
         let returned: BTreeSet<_> = new.filter(|listed| self.0.contains_key(&key(listed))).collect();
-        for listed in &returned {
+        for listed in returned.iter().filter(|listed| listed.is_complete()) {
             self.0.remove(&key(listed));
         }
         returned
