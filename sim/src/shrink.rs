@@ -6,7 +6,7 @@ use crate::results::outcome::{Outcome, Verdict};
 use crate::run::run_plan;
 use crate::scenario::hunt::parts::{Call, Constants};
 use crate::scenario::plan::{Fault, Network, Plan, Recovery, What};
-use crate::scenario::service_workload::Outage;
+use crate::scenario::service_workload::{NewCheck, Outage};
 
 /// Most runs for one reduction.
 const RUNS_MAX: usize = 400;
@@ -196,6 +196,9 @@ fn without_hosts(plan: &Plan, at: usize, count: usize) -> Plan {
     if let Some(services) = &mut plan.services {
         let renumbered = |outage: &Outage| Some(Outage { host: new_number(outage.host)?, ..*outage });
         services.outages = services.outages.iter().filter_map(renumbered).collect();
+        services.watched = keep(&services.watched);
+        let renumbered = |new: &NewCheck| Some(NewCheck { host: new_number(new.host)?, ..*new });
+        services.new_checks = services.new_checks.iter().filter_map(renumbered).collect();
     }
     plan.instances.retain_mut(|instance| {
         let host = new_number(instance.host);
@@ -247,6 +250,8 @@ pub fn shrink(plan: &Plan, progress: &mut dyn FnMut(&Plan, usize)) -> Option<(Pl
         shrink.drop_from(&mut plan, |plan| Some(&mut plan.write_loads));
         shrink.drop_from(&mut plan, |plan| Some(&mut plan.hunt.as_mut()?.calls));
         shrink.drop_from(&mut plan, |plan| Some(&mut plan.services.as_mut()?.outages));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.services.as_mut()?.new_checks));
+        shrink.drop_from(&mut plan, |plan| Some(&mut plan.services.as_mut()?.watched));
         shrink.drop_from(&mut plan, |plan| Some(&mut plan.watchers));
         shrink.drop_parts(&mut plan, |plan| plan.hosts.len(), without_hosts);
         shrink.simplify_hunt(&mut plan);

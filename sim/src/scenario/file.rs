@@ -295,6 +295,9 @@ pub struct ServiceFile {
     pub prefer_min: Option<u16>,
     /// From the boot of a machine until the service answers, in milliseconds.
     pub start_ms: Option<u32>,
+    /// It has no check, and its daemon watches its port.
+    #[serde(default)]
+    pub watch: bool,
     /// Time between two health checks, in milliseconds. 0: it has no check.
     pub check_interval_ms: Option<u32>,
     /// Failed checks in a row that make an endpoint unhealthy.

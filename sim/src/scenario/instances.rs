@@ -3,6 +3,7 @@
 //! An instance is a program beside the daemon, with one endpoint. It outlives the daemon, but not the machine. `periods` says when it runs.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gossipd::api::{CHECK_FALL_DEFAULT, CHECK_INTERVAL_DEFAULT, CHECK_RISE_DEFAULT};
 use gossipd::node::micros;
@@ -21,11 +22,26 @@ pub struct Check {
     pub fall: u32,
     /// Passes in a row that enable it again.
     pub rise: u32,
+    /// It is the watch of a port, which has its own times.
+    #[serde(default)]
+    pub is_port: bool,
 }
 
 impl Default for Check {
     fn default() -> Self {
-        Self { interval_us: micros(CHECK_INTERVAL_DEFAULT), fall: CHECK_FALL_DEFAULT, rise: CHECK_RISE_DEFAULT }
+        Self {
+            interval_us: micros(CHECK_INTERVAL_DEFAULT),
+            fall: CHECK_FALL_DEFAULT,
+            rise: CHECK_RISE_DEFAULT,
+            is_port: false,
+        }
+    }
+}
+
+impl Check {
+    /// The interval that its endpoint names. With the default one, it names none, so a starting server is checked more often.
+    pub fn own_interval(self) -> Option<Duration> {
+        Some(Duration::from_micros(self.interval_us)).filter(|interval| *interval != CHECK_INTERVAL_DEFAULT)
     }
 }
 

@@ -100,6 +100,10 @@ fn instance(file: &ServiceFile, default: Option<Prefer>) -> Result<Instance, Mis
 }
 
 fn check(file: &ServiceFile) -> Result<Option<Check>, Mistake> {
+    if file.watch && file.check_interval_ms.or(file.check_fall).or(file.check_rise).is_some() {
+        let message = "a watched port has no check: remove `watch`, or the keys that begin with `check_`";
+        return Err(Mistake::from(message).within("watch"));
+    }
     if file.check_interval_ms == Some(0) {
         return Ok(None);
     }
@@ -121,6 +125,7 @@ fn check(file: &ServiceFile) -> Result<Option<Check>, Mistake> {
         interval_us: file.check_interval_ms.map_or(default.interval_us, |ms| u64::from(ms) * 1_000),
         fall: file.check_fall.unwrap_or(default.fall),
         rise: file.check_rise.unwrap_or(default.rise),
+        is_port: file.watch,
     }))
 }
 

@@ -63,7 +63,7 @@ pub(super) fn add(plan: &mut Plan, rng: RngStreams) {
     // A file may be too short for some of them.
     plan.faults.extend(generator.faults.into_iter().filter(|fault| fault.until_us < Some(plan.span_us)));
     plan.write_loads.extend(generator.loads.into_iter().filter(|load| load.until_us < Some(plan.span_us)));
-    plan.services = Some(ServicesPlan { outages: generator.outages });
+    plan.services = Some(ServicesPlan { outages: generator.outages, ..ServicesPlan::default() });
 }
 
 impl Generator {

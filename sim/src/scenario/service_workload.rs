@@ -20,7 +20,7 @@ pub(crate) const fn network_of(host: usize) -> u8 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceKind {
-    /// Its health check fails.
+    /// Its health check fails, or its port is silent.
     Checked,
     /// Its lease ends.
     Leased,
@@ -49,9 +49,30 @@ pub struct Outage {
 pub struct ServicesPlan {
     /// When they do not run.
     pub outages: Vec<Outage>,
+    /// The hosts whose checked service begins with a watched port instead of a check.
+    #[serde(default)]
+    pub watched: Vec<usize>,
+    /// When the checked service of a host gets a new check.
+    #[serde(default)]
+    pub new_checks: Vec<NewCheck>,
+}
+
+/// An operator gives the checked service of a host another check, or its first one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewCheck {
+    /// Its host.
+    pub host: usize,
+    /// When.
+    pub at_us: u64,
 }
 
 impl ServicesPlan {
+    /// The number of the check that the checked service of a host should have at that time. `None`: its port is watched.
+    pub(crate) fn check(&self, host: usize, now_us: u64) -> Option<usize> {
+        let number = self.new_checks.iter().filter(|new| new.host == host && new.at_us <= now_us).count();
+        (number > 0 || !self.watched.contains(&host)).then_some(number)
+    }
+
     /// Whether a service runs at that time, if its machine does.
     pub(crate) fn runs(&self, host: usize, kind: ServiceKind, now_us: u64) -> bool {
         let covers = |outage: &Outage| (outage.at_us..outage.until_us).contains(&now_us);

@@ -5,6 +5,7 @@ use gossipd::node::endpoints::store::RecordChange;
 use gossipd::record::network::{Endpoint, EndpointState};
 use gossipd::record::{Status, Version};
 use gossipd::wire::endpoint_delta::{Body, Change, Scope};
+use gossipd_core::reserved::WATCH_LABEL;
 
 use super::World;
 use super::endpoint_writes::{own_scopes, without_health};
@@ -14,9 +15,9 @@ use super::oracle::lives::{Owner, Revival, Sighting};
 use super::oracle::observed_endpoints::{RecordKey, TableId, hash_of};
 use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 
-/// All endpoints of services have a check or a lease.
-const fn is_watched(endpoint: &Endpoint) -> bool {
-    endpoint.service.is_some()
+/// All endpoints of services have a check or a lease, or a watched port. The first writes of the daemon withdraw the last kind.
+fn is_watched(endpoint: &Endpoint) -> bool {
+    endpoint.service.is_some() && !endpoint.labels.contains_key(WATCH_LABEL)
 }
 
 /// The state that a stored endpoint must have after a start, if that is another state.

@@ -8,7 +8,7 @@ use gossipd::node::{Node, Write};
 use gossipd::record::network::{Attachment, Endpoint, EndpointState};
 use gossipd::record::{NodeId, Status, Version};
 use gossipd::wire::endpoint_delta::{Body, Change, Delta, Scope, VersionRef};
-use gossipd_core::reserved::{CHECK_FAILURE_LABEL, CHECK_LABEL};
+use gossipd_core::reserved::{CHECK_LABEL, Failure};
 
 use super::World;
 use super::host::{HostId, Input, StoredChange};
@@ -409,7 +409,7 @@ fn is_end_of_lease(delta: &Delta) -> bool {
 pub(super) fn without_health(scope: Scope, Change { key, body }: &Change) -> StoredChange {
     let endpoint = body.as_ref().filter(|_| scope != Scope::Attachments).and_then(|body| body.endpoint().ok());
     let plain = endpoint.filter(|endpoint| endpoint.state != EndpointState::Disabled).and_then(|mut endpoint| {
-        endpoint.labels.remove(CHECK_FAILURE_LABEL);
+        Failure::set(&mut endpoint.labels, None);
         Body::of_endpoint(&Endpoint { state: EndpointState::Enabled, ..endpoint }).ok()
     });
     (scope, *key, plain.as_ref().or(body.as_ref()).map(|body| hash_of(scope, body)))

@@ -214,6 +214,7 @@ impl World {
         self.note_moment(host, Moment::Started);
         self.schedule_renewal(host, RENEW_US);
         self.schedule_timer(host);
+        self.look_at_ports_after_boot(host);
         // A node that forgets a member also forgets its address, unless that is a seed.
         if self.cluster.config().forget_after.is_some() {
             let seeds = self.host(host).contacts().to_vec();

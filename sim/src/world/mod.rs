@@ -60,6 +60,7 @@ mod node_driver;
 mod node_under_test;
 mod operators;
 pub mod oracle;
+mod probes;
 pub(crate) mod promises;
 pub mod rare_states;
 pub(crate) mod requests;

@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
-use std::time::Duration;
 
-use gossipd::node::{Node, Write, micros};
+use gossipd::node::{Node, Write};
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, Service};
-use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
-use gossipd_core::reserved::CHECK_LABEL;
+use gossipd_core::health::{Event, Health, Rhythm};
+use gossipd_core::reserved::{CHECK_LABEL, WATCH_LABEL, WATCH_PORT};
 
 use super::World;
 use super::host::{HostId, Input};
 use super::node_under_test::Writer;
+use super::probes::Probe;
 use crate::results::outcome::Protocol;
 use crate::results::requests::MEASURE_US;
 use crate::results::services::{Answers, Clients, Listing};
@@ -24,14 +24,6 @@ use crate::scenario::write_workload::{FORMED_US, NETWORK, network_id};
 
 /// The endpoints of instances have addresses in this network.
 const ADDRESSES: u128 = 0xfd00 << 112;
-
-/// The health check of one instance, in one process of its daemon.
-#[derive(Debug)]
-struct Checker {
-    process: u64,
-    due_us: u64,
-    state: State,
-}
 
 /// What decides whether a request succeeds.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -52,7 +44,8 @@ pub(crate) struct NamedServices {
     on_host: BTreeMap<HostId, Vec<usize>>,
     /// The process of each host that has all its endpoints.
     registered: BTreeMap<HostId, u64>,
-    checkers: BTreeMap<usize, Checker>,
+    /// The probe of each instance, with the process of its daemon.
+    checkers: BTreeMap<usize, (u64, Probe)>,
     truth: Truth,
     /// The answers of each node, with its process and its revision.
     answers: BTreeMap<usize, ((u64, u64), Answers)>,
@@ -149,9 +142,9 @@ impl NamedServices {
     }
 }
 
-/// Runs the check of an instance if it is due. A daemon checks at its start, and then after each interval.
+/// Runs the check of an instance if it is due.
 fn run_check(
-    checkers: &mut BTreeMap<usize, Checker>,
+    checkers: &mut BTreeMap<usize, (u64, Probe)>,
     world: &mut World,
     (n, plan): (usize, &Plan),
     periods: &[Period<'_>],
@@ -161,25 +154,20 @@ fn run_check(
     };
     let (host, now_us) = (HostId::new(instance.host), world.now_us());
     let process = world.host(host).process();
-    if checkers.get(&n).is_some_and(|checker| checker.process == process && now_us < checker.due_us) {
+    if checkers.get(&n).is_some_and(|(of, probe)| *of == process && now_us < probe.due_us) {
         return;
     }
     let name = EndpointName { network: network_id(NETWORK), owner: world.node_id(host), id: endpoint_id(n) };
     let Some(endpoint) = world.node(host).and_then(|node| node.endpoints().endpoint(name)) else { return };
 
-    let rhythm =
-        Rhythm { interval: Some(Duration::from_micros(check.interval_us)), fall: check.fall, rise: check.rise };
-    let state = match checkers.remove(&n).filter(|checker| checker.process == process) {
-        Some(checker) => checker.state,
-        None => State::new(Health::of(&endpoint), rhythm),
-    };
-    let result = if instance.runs(periods, now_us) { Ok(()) } else { Err("refused".to_owned()) };
-    let step = health::next(Source::Url, &state, Event::Checked(result), Duration::from_micros(now_us));
-    if step.has_verdict && step.state.health.state != endpoint.state {
-        let write = Write::SetHealth { network: name.network, id: name.id, failure: step.state.health.failure.clone() };
-        world.arrive(host, Input::Write { writer: Writer::Check, write });
+    let rhythm = Rhythm { interval: check.own_interval(), fall: check.fall, rise: check.rise };
+    let earlier = checkers.remove(&n).filter(|(of, _)| *of == process);
+    let mut probe = earlier.map_or_else(|| Probe::new(&endpoint, rhythm, Event::Restarted, now_us), |(_, probe)| probe);
+    let verdict = probe.look(Health::of(&endpoint), instance.runs(periods, now_us), now_us);
+    if let Some(health) = verdict.filter(|health| health.state != endpoint.state) {
+        world.write_health(host, name, health.clone());
     }
-    checkers.insert(n, Checker { process, due_us: now_us + micros(step.look_in), state: step.state });
+    checkers.insert(n, (process, probe));
 }
 
 impl World {
@@ -233,7 +221,9 @@ const fn endpoint_id(instance: usize) -> EndpointId {
 fn endpoint(n: usize, instance: &Instance) -> Endpoint {
     let address = Cidr { addr: Ipv6Addr::from_bits(ADDRESSES + 1 + n as u128).into(), prefix: 64 };
     let mut endpoint = Endpoint { addresses: vec![address], labels: instance.labels.clone(), ..Endpoint::default() };
-    if instance.check.is_some() {
+    if instance.check.is_some_and(|check| check.is_port) {
+        endpoint.labels.insert(WATCH_LABEL.to_owned(), WATCH_PORT.to_owned());
+    } else if instance.check.is_some() {
         let name = instance.service.clone();
         endpoint.service = Some(Service { id: name.clone(), name, vip_v4: None, vip_v6: None });
         endpoint.labels.insert(CHECK_LABEL.to_owned(), String::new());

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use gossipd::driver::LeaseId;
-use gossipd_core::health::State;
 
+use super::probes::Probe;
 use crate::scenario::service_workload::ServiceKind;
 
 /// What a host asks its daemon for, until that is confirmed.
@@ -28,7 +28,8 @@ pub(super) struct Life {
 pub(super) struct Session {
     /// The request that has no answer yet.
     pub(super) asked: Option<Registration>,
-    pub(super) check: Option<State>,
+    /// The probe of the checked service, with the URL of its check.
+    pub(super) probe: Option<(Option<String>, Probe)>,
     /// The lease that the service holds, or has asked for.
     pub(super) lease: Option<LeaseId>,
 }
@@ -39,6 +40,10 @@ pub(super) struct Services {
     pub(super) lives: BTreeMap<ServiceKind, Life>,
     /// When the daemon has confirmed each registration.
     pub(super) confirmed_us: BTreeMap<Registration, u64>,
+    /// The number of the check with which the checked service was last written. `None`: with a watched port.
+    pub(super) check: Option<usize>,
+    /// Its port is watched, or was.
+    pub(super) has_watched: bool,
     /// No service starts before that.
     pub(super) booted_us: Option<u64>,
     /// When a lease was last closed.

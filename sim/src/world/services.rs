@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use gossipd::driver::Terms;
 use gossipd::node::Write;
-use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, Service};
-use gossipd_core::health::{self, Event, Health, Rhythm, Source, State};
-use gossipd_core::reserved::CHECK_LABEL;
+use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, Service};
+use gossipd_core::health::{Event, Health, Rhythm, Source};
+use gossipd_core::reserved::{CHECK_LABEL, WATCH_LABEL, WATCH_PORT};
 
 use super::World;
 use super::host::{HostId, Input};
 use super::node_under_test::Writer;
+use super::probes::{Probe, SILENT};
 use super::service_state::{LEASE, Registration};
 use crate::scenario::service_workload::{NETWORKS, ServiceKind, ServicesPlan, TURN_US, network_of};
 use crate::scenario::write_workload::{endpoint_id, network_id};
@@ -25,6 +26,8 @@ pub(super) const FALL: u32 = 2;
 const RHYTHM: Rhythm = Rhythm { interval: Some(Duration::from_micros(TURN_US)), fall: FALL, rise: 1 };
 /// The grace time of a lease.
 pub(super) const GRACE_US: u64 = 3_000_000;
+
+const CHECKED: Registration = Registration::Service(ServiceKind::Checked);
 
 /// Above the ids of write loads.
 pub(super) fn id_of(kind: ServiceKind) -> EndpointId {
@@ -43,7 +46,7 @@ impl World {
             self.follow_plan(host, plan);
             if self.is_running(host) && !self.host(host).is_paused() {
                 self.close_lease(host);
-                self.register(host);
+                self.register(host, plan);
                 self.run_check(host);
             }
         }
@@ -69,13 +72,17 @@ impl World {
     }
 
     /// Asks for the next registration that is missing.
-    fn register(&mut self, host: HostId) {
+    fn register(&mut self, host: HostId, plan: &ServicesPlan) {
+        let check = plan.check(host.index(), self.now_us());
         let services = &self.host(host).services;
         let [all, _] = NETWORKS;
         let networks = [all, network_of(host.index())].map(Registration::Network);
         let mut wanted = networks.into_iter().chain(ServiceKind::ALL.map(Registration::Service));
         let missing = wanted.find(|registration| match *registration {
             LEASE => services.life(ServiceKind::Leased).is_running && services.session.lease.is_none(),
+            // The port of a server that has never listened is not watched.
+            CHECKED if check.is_none() && !services.life(ServiceKind::Checked).is_running => false,
+            CHECKED => services.confirmed_us(CHECKED).is_none() || services.check != check,
             other => services.confirmed_us(other).is_none(),
         });
         let Some(registration) = missing.filter(|_| services.session.asked.is_none()) else { return };
@@ -86,12 +93,34 @@ impl World {
                 Write::Attach { network, name, vtep: self.addr(host).ip(), mac: None }
             }
             Registration::Service(kind) => {
-                let endpoints = vec![(id_of(kind), Some(endpoint(host, kind)))];
+                let mut new = endpoint(host, kind);
+                if kind == ServiceKind::Checked {
+                    self.give_check(host, &mut new, check);
+                }
+                let endpoints = vec![(id_of(kind), Some(new))];
                 Write::Set { network: network_id(network_of(host.index())), endpoints }
             }
         };
         self.host_mut(host).services.session.asked = Some(registration);
         self.arrive(host, Input::Write { writer: Writer::Service(registration), write });
+    }
+
+    /// Gives the endpoint of the checked service this check, and the health that the daemon gives such a write.
+    fn give_check(&mut self, host: HostId, new: &mut Endpoint, check: Option<usize>) {
+        let (label, value) = match check {
+            Some(number) => (CHECK_LABEL, format!("tcp://127.0.0.1:{}", 80 + number)),
+            None => (WATCH_LABEL, WATCH_PORT.to_owned()),
+        };
+        new.labels.insert(label.to_owned(), value);
+
+        let name = self.endpoint_of(host, ServiceKind::Checked);
+        let is_registered = self.host(host).services.confirmed_us(CHECKED).is_some();
+        let old = self.node(host).and_then(|node| node.drafted().endpoint(name)).filter(|_| is_registered);
+        let event = Event::of_write(old.as_ref(), new);
+        Health::of(old.as_ref().unwrap_or(new)).after(Source::of(&new.labels), [event]).store_in(new);
+        let services = &mut self.host_mut(host).services;
+        services.check = check;
+        services.has_watched |= check.is_none();
     }
 
     /// The terms of a write that the daemon on `host` takes now.
@@ -131,38 +160,60 @@ impl World {
         }
     }
 
+    /// The probe runs in each turn, whenever it is due.
     fn run_check(&mut self, host: HostId) {
-        let EndpointName { network, id, .. } = self.endpoint_of(host, ServiceKind::Checked);
-        let now = Duration::from_micros(self.now_us());
+        let (name, now_us) = (self.endpoint_of(host, ServiceKind::Checked), self.now_us());
+        let Some(endpoint) = self.node(host).and_then(|node| node.endpoints().endpoint(name)) else { return };
         let services = &mut self.host_mut(host).services;
-        if services.confirmed_us(Registration::Service(ServiceKind::Checked)).is_none() {
+        if services.confirmed_us(CHECKED).is_none() {
             return;
         }
-        let result = if services.life(ServiceKind::Checked).is_running { Ok(()) } else { Err("refused".to_owned()) };
-        let state = services.session.check.get_or_insert(State::new(Health::UNCHECKED, RHYTHM));
-        let step = health::next(Source::Url, state, Event::Checked(result), now);
-        *state = step.state;
-        if step.has_verdict {
-            let write = Write::SetHealth { network, id, failure: state.health.failure.clone() };
-            self.arrive(host, Input::Write { writer: Writer::Check, write });
+
+        let url = endpoint.labels.get(CHECK_LABEL).cloned();
+        let mut probe = match services.session.probe.take() {
+            Some((known, probe)) if known == url => probe,
+            Some(_) => Probe::new(&endpoint, RHYTHM, Event::Changed, now_us),
+            None => Probe::new(&endpoint, RHYTHM, Event::Restarted, now_us),
+        };
+        let runs = services.life(ServiceKind::Checked).is_running;
+        let verdict = probe.look(Health::of(&endpoint), runs, now_us).cloned();
+        services.session.probe = Some((url, probe));
+        if let Some(health) = verdict {
+            self.write_health(host, name, health);
+        }
+    }
+
+    pub(super) fn write_health(&mut self, host: HostId, name: EndpointName, Health { failure, .. }: Health) {
+        let write = Write::SetHealth { network: name.network, id: name.id, failure };
+        self.arrive(host, Input::Write { writer: Writer::Check, write });
+    }
+
+    /// The first writes of a daemon after a boot. No server listens yet.
+    pub(super) fn look_at_ports_after_boot(&mut self, host: HostId) {
+        let Some(node) = self.node(host).filter(|_| self.host(host).has_booted()) else { return };
+        let mut changed = Vec::new();
+        for (name, body) in node.endpoints().endpoints_of(node.identity().id) {
+            let Some(endpoint) = body.endpoint().ok().filter(|it| Source::of(&it.labels) == Source::Port) else {
+                continue;
+            };
+            let health = Health::of(&endpoint).after(Source::Port, [Event::Booted, Event::Looked(Some(SILENT))]);
+            if health.state != endpoint.state {
+                changed.push((name, health));
+            }
+        }
+        for (name, health) in changed {
+            self.write_health(host, name, health);
         }
     }
 }
 
-/// The only endpoint of a service.
+/// The only endpoint of a service, without its check.
 fn endpoint(host: HostId, kind: ServiceKind) -> Endpoint {
     let [_, _, high, low] = u32::try_from(host.index()).unwrap_or_default().to_be_bytes();
     let name = format!("{kind:?}-{host}");
-    let plain = Endpoint {
+    Endpoint {
         service: Some(Service { id: name.clone(), name, vip_v4: None, vip_v6: None }),
         addresses: vec![Cidr { addr: [172, 16 + kind as u8, high, low].into(), prefix: 12 }],
         ..Endpoint::default()
-    };
-    match kind {
-        ServiceKind::Checked => {
-            let labels = [(CHECK_LABEL.to_owned(), "tcp://127.0.0.1:80".to_owned())].into();
-            Endpoint { state: EndpointState::Unhealthy, labels, ..plain }
-        }
-        ServiceKind::Leased => plain,
     }
 }

@@ -68,6 +68,11 @@ fn file_has_what_serves_and_comments_on_the_rest() {
         endpoint(2, "web", json!({})),
         endpoint(2, "web", json!({ "task": "web-443" })),
         endpoint(3, "web", json!({})),
+        endpoint(
+            2,
+            "mail",
+            json!({ "labels": { "gossipd.watch": "port" }, "ports": [{ "protocol": "tcp", "published": 25, "target": 25, "mode": "host" }] })
+        ),
         endpoint(4, "old", json!({})),
         endpoint(1, "shop", json!({ "task": "shop.1", "labels": { "gossipd.task": "secret" } })),
         endpoint(1, "shop", json!({ "task": "shop.2", "labels": { "gossipd.task": "secret" } })),

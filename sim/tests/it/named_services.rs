@@ -40,17 +40,17 @@ const UNTOUCHED: (u64, u64, u64) = (0, 0, 100);
 #[test]
 fn only_database_is_down_until_it_has_started_and_the_first_line_says_so() {
     let outcome = run(SHOP, "kind = 'crash'\nhosts = 'db1'\nfor_ms = 6_000");
-    // It answers 3 s after the boot, and its check passes after 4 s.
-    assert!(matches!(seen(&outcome, "db"), (10_000..10_300, _, 0)), "{:?}", seen(&outcome, "db"));
+    // It answers 3 s after the boot, and its check passes within a quarter of a second.
+    assert!(matches!(seen(&outcome, "db"), (9_000..9_400, _, 0)), "{:?}", seen(&outcome, "db"));
     assert_eq!(seen(&outcome, "web"), UNTOUCHED);
 
     let text = report::text(&outcome);
     assert!(
-        text.starts_with("! mine.toml: db: down for 10") && text.contains("web:  all requests succeeded"),
+        text.starts_with("! mine.toml: db: down for 9") && text.contains("web:  all requests succeeded"),
         "{text}"
     );
     let page = report::html("shop", &[outcome], &[]);
-    assert!(page.contains("db: down for 10") && page.contains("web: all requests succeeded"));
+    assert!(page.contains("db: down for 9") && page.contains("web: all requests succeeded"));
 }
 
 #[test]
@@ -69,6 +69,15 @@ fn service_without_a_check_gets_requests_before_it_has_started() {
     let file = SHOP.replace("name = 'web'\n", "name = 'web'\ncheck_interval_ms = 0\nstart_ms = 4_000\n");
     let outcome = run(&file, "kind = 'reboot'\nhosts = 'web2'\nfor_ms = 5_000");
     assert!(matches!(seen(&outcome, "web"), (0, 3_000..=4_000, 66)), "{:?}", seen(&outcome, "web"));
+}
+
+#[test]
+fn watched_port_gets_no_request_before_its_server_listens_and_few_after_a_crash() {
+    let file = SHOP.replace("name = 'web'\n", "name = 'web'\nwatch = true\nstart_ms = 4_000\n");
+    let reboot = run(&file, "kind = 'reboot'\nhosts = 'web2'\nfor_ms = 5_000");
+    assert_eq!(seen(&reboot, "web"), UNTOUCHED);
+    let crash = run(&file, "kind = 'crash-service'\nservice = 'web'\nhosts = 'web2'\nfor_ms = 8_000");
+    assert!(matches!(seen(&crash, "web"), (0, 2_000..=4_100, 66)), "{:?}", seen(&crash, "web"));
 }
 
 #[test]

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::bail;
 use gossip_sim::scenario::instances::{Check, START_MS};
 use gossip_sim::scenario::nodes::{NO_REGION, ONLY_REGION};
-use gossipd::api::{CHECK_FALL_LABEL, CHECK_INTERVAL_LABEL, CHECK_LABEL, CHECK_RISE_LABEL, Endpoint, Member, Offer};
+use gossipd::api::{CHECK_FALL_LABEL, CHECK_INTERVAL_LABEL, CHECK_RISE_LABEL, Endpoint, Member, Offer};
 use gossipd::record::near::{PREFER_LABEL, PREFER_MIN_LABEL, Preference, tags, weight};
-use gossipd::record::network::EndpointState;
+use gossipd::record::network::{EndpointState, Protocol};
 use gossipd::record::{Availability, Role, Status};
-use gossipd_core::reserved::TASK_LABEL;
+use gossipd_core::health::Source;
+use gossipd_core::reserved::{FILE_LABEL, TASK_LABEL};
 
 use super::answers::Answers;
 
@@ -304,7 +305,8 @@ fn settings(endpoint: &Endpoint) -> Settings {
     }
     lines.push(format!("start_ms = {START_MS}"));
 
-    if labels.contains_key(CHECK_LABEL) {
+    let source = Source::of(labels);
+    if source == Source::Url {
         let interval = labels.get(CHECK_INTERVAL_LABEL).and_then(|text| humantime::parse_duration(text).ok());
         let interval_ms = interval.map_or(u128::from(Check::default().interval_us / 1_000), |time| time.as_millis());
         lines.push(format!("check_interval_ms = {interval_ms}"));
@@ -314,9 +316,13 @@ fn settings(endpoint: &Endpoint) -> Settings {
         lines.push(
             "check_interval_ms = 500  # Assumed: the services agent notices a start or an end this soon".to_owned(),
         );
+    } else if source == Source::Port && endpoint.ports.iter().any(|port| port.protocol == Protocol::Tcp) {
+        let doubt = if labels.contains_key(FILE_LABEL) { ", and its file does not say check = \"none\"" } else { "" };
+        lines.push(format!("watch = true  # Assumed: a server has listened on its port{doubt}"));
+    } else if source == Source::Command {
+        lines.push("check_interval_ms = 2_000  # Assumed: the default of --check-command".to_owned());
     } else {
-        lines
-            .push("check_interval_ms = 0  # Assumed: no check. For a lease or --check-command, write 2_000".to_owned());
+        lines.push("check_interval_ms = 0  # Assumed: no check. For a lease, write 2_000".to_owned());
     }
     lines.extend(labels.contains_key(TASK_LABEL).then(|| "container = true".to_owned()));
     lines

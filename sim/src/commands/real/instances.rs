@@ -12,6 +12,7 @@ use gossip_sim::Plan;
 use gossip_sim::scenario::instances::Instance;
 use gossip_sim::scenario::periods::Period;
 use gossipd::api::{CheckSettings, Endpoint, Endpoints};
+use gossipd_core::reserved::{WATCH_LABEL, WATCH_PORT};
 use serde_json::{Value, json};
 
 use super::daemons::{Daemon, Fleet, POLL_INTERVAL, TIMEOUT};
@@ -99,12 +100,20 @@ fn start_listener(daemon: &Daemon, instance: usize) -> anyhow::Result<Listener> 
 
 fn endpoint(n: usize, instance: &Instance) -> Value {
     let mut labels = instance.labels.clone();
-    if let Some(check) = instance.check {
-        let interval = Some(format!("{}ms", check.interval_us / 1_000));
-        let settings = CheckSettings { interval, timeout: None, fall: Some(check.fall), rise: Some(check.rise) };
-        labels.extend(settings.labels(format!("tcp://127.0.0.1:{}", FIRST_PORT + n)));
+    let mut ports = Vec::new();
+    match instance.check {
+        Some(check) if check.is_port => {
+            labels.insert(WATCH_LABEL.to_owned(), WATCH_PORT.to_owned());
+            ports.push(json!({ "published": FIRST_PORT + n, "target": FIRST_PORT + n, "mode": "host" }));
+        }
+        Some(check) => {
+            let interval = check.own_interval().map(|interval| format!("{}ms", interval.as_millis()));
+            let settings = CheckSettings { interval, timeout: None, fall: Some(check.fall), rise: Some(check.rise) };
+            labels.extend(settings.labels(format!("tcp://127.0.0.1:{}", FIRST_PORT + n)));
+        }
+        None => {}
     }
-    json!({ "service": { "name": instance.service }, "task": format!("{TASK}{n}"), "labels": labels })
+    json!({ "service": { "name": instance.service }, "task": format!("{TASK}{n}"), "labels": labels, "ports": ports })
 }
 
 /// The index of the instance that has registered an endpoint.
@@ -112,10 +121,10 @@ pub(super) fn index_of(endpoint: &Endpoint) -> Option<usize> {
     endpoint.task.as_ref()?.strip_prefix(TASK)?.parse().ok()
 }
 
-/// Accepts connections on loopback until the standard input ends.
+/// Accepts connections in the namespace of a host until the standard input ends.
 pub(crate) fn listen(port: u16) -> anyhow::Result<u8> {
     let listener =
-        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| format!("cannot listen on port {port}"))?;
+        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).with_context(|| format!("cannot listen on port {port}"))?;
     thread::spawn(move || listener.incoming().for_each(drop));
     io::copy(&mut io::stdin(), &mut io::sink())?;
     Ok(0)

@@ -77,6 +77,7 @@ pub(super) fn draw(plan: Plan) -> Plan {
     let (number, name) = if is_full { (plan.seed / FULL_EVERY, "hunt") } else { (plan.seed, "short hunt") };
     let mut draft = Draft::new(RngStreams::new(number).named(Purpose::RandomFaults, name), plan);
     let span_us = if is_full { draft.draw_run() } else { draft.draw_short_run() };
+    draft.draw_health(span_us);
 
     let Draft { plan, hunt, .. } = draft;
     // No host has to agree at the end: `world::promises` knows which hosts can.

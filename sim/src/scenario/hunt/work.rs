@@ -8,7 +8,7 @@ use gossipd::record::{Availability, Role};
 use super::parts::{Call, CallKind};
 use super::{Draft, MS, SECOND_US};
 use crate::scenario::plan::{Disk, OperatorAction, SpecSetting, What};
-use crate::scenario::service_workload::{Outage, ServiceKind};
+use crate::scenario::service_workload::{NewCheck, Outage, ServiceKind};
 use crate::scenario::write_workload::{NETWORK, WriteKind, WriteLoad};
 
 /// A family of work that a seed has or lacks.
@@ -280,6 +280,20 @@ impl Draft {
         let kind = if self.chance(50) { ServiceKind::Checked } else { ServiceKind::Leased };
         let until_us = at_us + self.around(500 * MS..30 * SECOND_US);
         self.plan.services.get_or_insert_default().outages.push(Outage { host, kind, at_us, until_us });
+    }
+
+    /// Lets some hosts watch the port of their checked service, and gives some a new check.
+    pub(super) fn draw_health(&mut self, span_us: u64) {
+        let Some(mut services) = self.plan.services.take() else { return };
+        for host in 0..self.nodes {
+            if self.chance(30) {
+                services.watched.push(host);
+            }
+            for _ in 0..self.one_of(&[0, 0, 1, 3]) {
+                services.new_checks.push(NewCheck { host, at_us: self.within(0..span_us) });
+            }
+        }
+        self.plan.services = Some(services);
     }
 
     pub(super) fn call(&mut self, host: usize, at_us: u64, what: CallKind) {

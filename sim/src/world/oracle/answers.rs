@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use gossipd::record::Availability;
+use gossipd::record::network::EndpointState;
 use gossipd_core::traffic::Answer;
 
 use crate::checks::Excuse;
@@ -183,7 +184,9 @@ impl World {
     fn who_serves(&self, observer: HostId, owner: HostId, kind: ServiceKind) -> Answer<()> {
         let Some(driver) = self.host(observer).driver() else { return Answer::NotKnownYet };
         let (node, name) = (driver.node(), self.endpoint_of(owner, kind));
-        let offer = node.endpoints().endpoint(name).and_then(|endpoint| node.offer(name.owner, &endpoint));
+        // A port without its server is only a last resort.
+        let enabled = node.endpoints().endpoint(name).filter(|endpoint| endpoint.state == EndpointState::Enabled);
+        let offer = enabled.and_then(|endpoint| node.offer(name.owner, &endpoint));
         Answer::of(offer.map(drop), driver.view().is_joined)
     }
 

@@ -1,6 +1,8 @@
 //! A node's own endpoints follow its services: not later than a check or a lease needs, and not before the grace of a lease has ended.
 
+use gossipd::node::micros;
 use gossipd::record::network::EndpointState;
+use gossipd_core::health::PORT_PATIENCE;
 
 use crate::checks::Rule;
 use crate::report::units::span;
@@ -25,7 +27,12 @@ impl World {
         let endpoint = self.node(host).and_then(|node| node.endpoints().endpoint(self.endpoint_of(host, kind)));
         let is_enabled = endpoint.is_some_and(|endpoint| endpoint.state == EndpointState::Enabled);
         // Services act once in a turn, and a node that takes a new generation pauses for up to another turn.
-        let needs_us = 2 * TURN_US + if kind == ServiceKind::Leased { GRACE_US } else { u64::from(FALL) * TURN_US };
+        let noticed_us = match kind {
+            ServiceKind::Leased => GRACE_US,
+            ServiceKind::Checked if services.has_watched => TURN_US + micros(PORT_PATIENCE),
+            ServiceKind::Checked => u64::from(FALL) * TURN_US,
+        };
+        let needs_us = 2 * TURN_US + noticed_us;
         let since_us = life.since_us.max(quiet_us).max(confirmed_us.unwrap_or_default());
 
         let is_judged = (confirmed_us.is_some() || !life.is_running) && services.session.asked.is_none();

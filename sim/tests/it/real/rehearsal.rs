@@ -218,3 +218,16 @@ fn file_with_services_runs_on_real_daemons() {
         );
     }
 }
+
+#[test]
+#[ignore = "needs root and tools"]
+fn reboot_of_a_server_with_a_watched_port_fails_no_request_in_the_simulation_or_for_real() {
+    let shop = SHOP.replace("name = 'web'\n", "name = 'web'\nwatch = true\n");
+    let events =
+        "[[event]]\nkind = 'reboot'\nhosts = 'web2'\nat_ms = 5_000\nfor_ms = 6_000\n[recovery]\nwithin_ms = 15_000";
+    let file = File::new("real-watch", &format!("{shop}{events}"));
+    let Some(text) = real(file.dir(), &["mine.toml", "--json", "both.json"]) else { return };
+    let both: Vec<Outcome> = serde_json::from_slice(&std::fs::read(file.dir().join("both.json")).unwrap()).unwrap();
+    let disturbed = Vec::from_iter(both.iter().map(|outcome| outcome.figures["service.web.disturbed_ms"]));
+    assert_eq!(disturbed, [0, 0], "{text}");
+}
