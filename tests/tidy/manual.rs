@@ -73,7 +73,7 @@ fn promise_names_a_test_that_exists() {
 
 #[test]
 fn references_have_the_labels_and_registers_of_the_table_and_no_others() {
-    let (labels, registers) = (read("docs/labels.md"), read("docs/registers.md"));
+    let (labels, registers) = (read("docs/labels.md") + &read("docs/health.md"), read("docs/registers.md"));
     for Name { text, carrier, .. } in NAMES {
         let reference = match carrier {
             Carrier::Label | Carrier::Task => &labels,
@@ -82,7 +82,8 @@ fn references_have_the_labels_and_registers_of_the_table_and_no_others() {
         assert!(reference.contains(&format!("`{text}")), "the manual lacks {text}");
     }
     let rows = labels.lines().chain(registers.lines()).filter_map(|row| row.strip_prefix("| `")?.split(" | ").next());
-    for name in rows.flat_map(|cell| cell.split('`').step_by(2)).filter(|name| !name.is_empty()) {
+    let names = rows.flat_map(|cell| cell.split('`').step_by(2));
+    for name in names.filter(|name| !name.is_empty() && !name.starts_with("--")) {
         let is_meant = |own: &Name| name == own.text || own.text.ends_with(['/', '.']) && name.starts_with(own.text);
         assert!(NAMES.iter().any(is_meant), "the code lacks {name}");
     }
