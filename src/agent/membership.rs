@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::checker::Checker;
 use super::convert::api_member;
-use super::endpoints::checker::Checker;
 use super::event_log::EventLog;
 use super::mutex::lock;
 use super::net::addresses::{Addresses, SharedAddresses, address_problem};

@@ -17,6 +17,7 @@
 //! | `security` | keys, certificates, join tokens, CA rotation; join and renewal between nodes |
 //! | `directory` | endpoints and nodes by name |
 //! | `own_endpoints`, `port_watch` | the endpoints that this node looks after; whether a server listens on their ports |
+//! | `health_checks`, `checker` | the check that an endpoint's labels define; the tasks that run them |
 //! | `membership` | handles of a running membership |
 //! | `endpoints` | which endpoints can take traffic; writes to those of this node, and their health checks |
 //! | `programs` | calls between programs, their reports, and the data and the status that the services agent has |
@@ -37,6 +38,7 @@
 //! before it is used.
 
 mod blocking;
+mod checker;
 pub mod config;
 mod convert;
 mod daemon;
@@ -48,6 +50,7 @@ mod event_log;
 mod findings;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod health_checks;
 mod hiding;
 mod history;
 mod http;
@@ -89,7 +92,6 @@ use self::config::{ChosenProfile, ConfigError, OnTerminate, Overrides, Settings}
 use self::daemon::{Daemon, ResumeError};
 use self::daemon_tasks::listeners::FirstTry;
 use self::daemon_tasks::systemd;
-use self::endpoints::checker;
 use self::http::unix_socket::{ApiSocket, SocketError};
 use self::machine::instance_data;
 use self::member_tasks::rpc_server;

@@ -184,10 +184,23 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
     ("security", &["metrics", "mutex", "net", "protocol_task", "storage", "time"]),
     ("own_endpoints", &["protocol_task"]),
     ("port_watch", &["blocking", "mutex", "net", "own_endpoints", "protocol_task", "storage"]),
-    ("membership", &["convert", "event_log", "mutex", "net", "port_watch", "protocol_task", "security"]),
+    ("health_checks", &["net"]),
+    ("checker", &["health_checks", "own_endpoints", "protocol_task"]),
+    ("membership", &["checker", "convert", "event_log", "mutex", "net", "port_watch", "protocol_task", "security"]),
     (
         "endpoints",
-        &["convert", "directory", "event_log", "membership", "mutex", "own_endpoints", "port_watch", "protocol_task"],
+        &[
+            "checker",
+            "convert",
+            "directory",
+            "event_log",
+            "health_checks",
+            "membership",
+            "mutex",
+            "own_endpoints",
+            "port_watch",
+            "protocol_task",
+        ],
     ),
     ("programs", &["membership", "mutex", "net", "protocol_task", "security", "storage"]),
     (
@@ -200,6 +213,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         "daemon",
         &[
             "blocking",
+            "checker",
             "config",
             "endpoints",
             "event_log",
@@ -264,7 +278,7 @@ const AGENT_EDGES: &[(&str, &[&str])] = &[
         &["convert", "daemon", "findings", "hiding", "history", "membership", "mutex", "net", "protocol_task", "time"],
     ),
     ("dns", &["convert", "daemon", "directory", "endpoints", "metrics", "mutex"]),
-    ("services_dir", &["blocking", "config", "convert", "daemon", "endpoints", "membership"]),
+    ("services_dir", &["blocking", "config", "convert", "daemon", "endpoints", "health_checks", "membership"]),
     ("obstacles", &["config", "daemon", "dns", "http", "member_tasks", "net", "storage"]),
     ("fuzzing", &["config", "dns", "history", "machine", "net", "security", "services_dir", "storage"]),
 ];

@@ -2,14 +2,11 @@
 //! services directory.
 //!
 //! [`listing`] knows which endpoints can take traffic. [`writes`] changes those of this node, and [`references`] finds what a request
-//! names. [`upkeep`] runs what looks after this node's endpoints: [`checker`], the watch of ports, and the [`notes`] of maintenance.
+//! names. [`upkeep`] runs what looks after this node's endpoints: the checks, the watch of ports, and the [`notes`] of maintenance.
 
 mod check_logins;
-pub(super) mod checker;
-pub(super) mod health_checks;
 pub(super) mod listing;
 mod notes;
 pub(super) mod references;
-mod unverified_tls;
 pub(super) mod upkeep;
 pub(super) mod writes;

@@ -17,8 +17,8 @@ use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
 use gossipd_core::reserved::{NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
 
-use super::checker::Checker;
 use super::writes::{drafted, id_of_task};
+use crate::agent::checker::Checker;
 use crate::agent::own_endpoints::{self, Own, Updates, is_drained};
 use crate::agent::port_watch::PortWatch;
 use crate::agent::protocol_task::errors::{Stopped, WriteRefused};

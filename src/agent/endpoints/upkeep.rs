@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::check_logins::strip_stored;
-use super::checker::{self, Checker, Request};
 use super::notes;
+use crate::agent::checker::{self, Checker, Request};
 use crate::agent::event_log::EventLog;
 use crate::agent::own_endpoints::{Own, is_drained};
 use crate::agent::port_watch::PortWatch;

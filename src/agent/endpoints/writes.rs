@@ -18,10 +18,10 @@ use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, En
 use gossipd_core::reserved::Failure;
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
-use super::checker::Doubts;
-use super::health_checks::Check;
 use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
+use crate::agent::checker::Doubts;
 use crate::agent::convert::parse_endpoint;
+use crate::agent::health_checks::Check;
 use crate::agent::membership::Membership;
 use crate::agent::protocol_task::messages::AckTarget;
 

@@ -12,3 +12,4 @@ pub(super) mod sockets;
 pub(super) mod tcp;
 pub(super) mod tls;
 pub(super) mod udp;
+pub(super) mod unverified_tls;

@@ -5,7 +5,7 @@
 //! entry has gone is [removed](removal). While a file has a mistake, its endpoints stay as they are, and the finding
 //! `services-invalid` names the line. A missing directory is empty, and has that finding only if services have gone with it.
 //!
-//! A new key or kind of health check also needs its label in `api/network`, its code in `agent/endpoints/health_checks`, its option in
+//! A new key or kind of health check also needs its label in `api/network`, its code in `agent/health_checks`, its option in
 //! `gossipctl/commands/endpoint/add`, and `docs/discovery.md`.
 
 mod files;

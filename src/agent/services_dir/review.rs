@@ -11,7 +11,7 @@ use gossipd_core::reserved::idle_monitor_label;
 
 use super::files::{self, Registration};
 use crate::agent::convert::parse_endpoint;
-use crate::agent::endpoints::health_checks::Check;
+use crate::agent::health_checks::Check;
 
 /// Messages about the directory, as `FILE:LINE: MESSAGE`.
 #[derive(Debug, Default)]
