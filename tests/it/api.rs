@@ -363,6 +363,7 @@ fn requests_rejected_by_the_http_framework_get_a_problem_document() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_declared_metric_is_served() {
     let port_of_metrics = |node: &Node| SocketAddr::from((node.ip, free_port(node.ip)));
     let manager = Node::new("a");

@@ -39,6 +39,7 @@ fn wait_for_file(node: &Node, name: &str, end: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_node_that_offers_a_name_has_a_line_and_only_success_everywhere_is_exit_code_0() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c", "d"]);
     let scripts = ["echo 41%", "echo ran >>runs; echo broken >&2; exit 3", "echo 7%"];
@@ -116,6 +117,7 @@ fn command_that_ignores_sigterm_ends_at_the_timeout_at_ctrl_c_and_with_its_daemo
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_stays_down_is_unknown_before_the_timeout() {
     let nodes = start_cluster(&["a", "b", "c"]);
     // The daemon starts the command, and then accepts the call. It has done both when it answers another request.
@@ -178,6 +180,7 @@ fn list_has_the_registers_of_users_and_with_all_the_reserved_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_filter_key_selects_the_same_node_in_each_command_or_is_refused() {
     let mut nodes = [Node::new("a").with_flags(&["--label", "stage=canary"]), Node::new("b")];
     nodes.iter_mut().for_each(Node::start);

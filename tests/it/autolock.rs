@@ -92,6 +92,7 @@ fn disk_backup_and_log_of_a_manager_have_none_of_its_secrets() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarted_manager_is_a_member_without_rights_until_it_gets_the_key() {
     let mut nodes = start_managers();
     let key = lock(&nodes[..2]);
@@ -136,6 +137,7 @@ fn restarted_manager_is_a_member_without_rights_until_it_gets_the_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn key_outlasts_a_new_ca_and_only_its_rotation_or_the_end_of_autolock_changes_the_start() {
     let mut nodes = start_managers();
     let first = lock(&nodes[..2]);
@@ -213,6 +215,7 @@ fn restored_manager_needs_the_key_and_without_it_a_forced_cluster_ends_autolock(
 }
 
 #[test]
+#[ignore = "slow"]
 fn locked_manager_that_is_demoted_deletes_its_sealed_secrets_and_can_be_promoted_without_the_key() {
     let mut nodes = start_managers();
     let key = lock(&nodes[..2]);

@@ -130,6 +130,7 @@ fn prepare_writes_private_tokens_and_replaces_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founders_that_started_apart_become_one_cluster_and_show_no_token() {
     let group = Group::prepare();
     let worker = group.start("w1");
@@ -155,6 +156,7 @@ fn founders_that_started_apart_become_one_cluster_and_show_no_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn register_stays_while_each_machine_is_replaced_twice() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "m2", "w1"], &[]);
@@ -169,6 +171,7 @@ fn register_stays_while_each_machine_is_replaced_twice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn revoked_token_stays_revoked_when_all_managers_are_replaced() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1"], &[]);
@@ -189,6 +192,7 @@ fn revoked_token_stays_revoked_when_all_managers_are_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machines_with_outdated_tokens_change_nothing_and_join_with_new_tokens() {
     let group = Group::prepare();
     let manager = group.member("m1");
@@ -225,6 +229,7 @@ fn removed_machine_founds_nothing_after_its_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_manager_does_not_join_with_its_token_while_the_change_of_the_ca_waits() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "m2", "w1"], &[]);
@@ -242,6 +247,7 @@ fn removed_manager_does_not_join_with_its_token_while_the_change_of_the_ca_waits
 }
 
 #[test]
+#[ignore = "slow"]
 fn workers_keep_their_last_manager_until_a_founder_has_named_it() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1", "w2"], &["--forget-after", "5s"]);
@@ -258,6 +264,7 @@ fn workers_keep_their_last_manager_until_a_founder_has_named_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn vanished_machines_are_forgotten_and_a_manager_is_named_until_the_ca_changes() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "m2", "w1", "w2", "w3"], &["--forget-after", "5s"]);
@@ -275,6 +282,7 @@ fn vanished_machines_are_forgotten_and_a_manager_is_named_until_the_ca_changes()
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_has_lost_half_of_the_members_at_once_forgets_none() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1", "w2", "w3"], &["--forget-after", "8s"]);

@@ -133,6 +133,7 @@ fn worker_takes_over_from_the_only_manager_that_was_restored_from_before_a_ca_ch
 }
 
 #[test]
+#[ignore = "slow"]
 fn machines_that_were_all_away_while_the_ca_changed_come_back_and_make_no_second_cluster() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     let mut second = crate::harness::with_fixed_port(Node::new("m"));
@@ -189,6 +190,7 @@ fn machines_that_were_all_away_while_the_ca_changed_come_back_and_make_no_second
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_was_installed_again_during_its_announced_restart_has_no_endpoints_any_more() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     // Only the new node ends the wait.

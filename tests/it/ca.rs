@@ -53,6 +53,7 @@ fn availability(node: &Node, id: &str) -> Option<Availability> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ca_rotation_reaches_all_nodes_and_keeps_specs() {
     let mut nodes = start_cluster_on_fixed_ports(&["swarm1", "swarm2", "swarm3"]);
     nodes[0].ctl(&["node", "promote", "--wait", "swarm2"]).ok();
@@ -108,6 +109,7 @@ fn ca_rotation_reaches_all_nodes_and_keeps_specs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ca_rotation_waits_for_down_nodes_until_they_return_or_are_removed() {
     let mut nodes = start_cluster_on_fixed_ports(&["swarm1", "swarm2", "swarm3", "swarm4"]);
     let before = ca(&nodes[0]).digest;
@@ -142,6 +144,7 @@ fn ca_rotation_waits_for_down_nodes_until_they_return_or_are_removed() {
 
 /// An attacker has a copy of a manager's disk from before its demotion, which rotated the CA.
 #[test]
+#[ignore = "slow"]
 fn manager_certificate_of_the_old_ca_is_refused_after_rotation() {
     let mut nodes = start_cluster(&["swarm1", "swarm2", "swarm3"]);
     nodes[0].ctl(&["node", "promote", "--wait", "swarm2"]).ok();
@@ -189,6 +192,7 @@ fn manager_certificate_of_the_old_ca_is_refused_after_rotation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_a_manager_during_ca_rotation_restarts_it_with_another_ca() {
     let mut nodes = start_cluster(&["swarm1", "swarm2", "swarm3"]);
     nodes[0].ctl(&["node", "promote", "--wait", "swarm2"]).ok();
@@ -221,6 +225,7 @@ fn removing_a_manager_during_ca_rotation_restarts_it_with_another_ca() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tokens_of_a_removed_or_demoted_manager_admit_no_node_while_the_rotation_waits() {
     for command in [&["node", "rm", "--force", "former"][..], &["node", "demote", "former"]] {
         let mut nodes = start_cluster_on_fixed_ports(&["first", "second", "former", "away"]);

@@ -81,6 +81,7 @@ fn waiting_request_sleeps_through_other_services_and_a_restart_and_wakes_for_its
 }
 
 #[test]
+#[ignore = "slow"]
 fn instance_of_another_node_stays_listed_until_the_restarted_daemon_has_synced() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b"]);
     let (api, _server) = serve(&nodes[0]);

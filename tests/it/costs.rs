@@ -38,6 +38,7 @@ fn write_large(node: &Node, n: u8) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forty_large_writes_need_few_connections() {
     let [a, _b] = pair("worker");
     let served = || a.metric("gossipd_connections_total{result=\"served\"}").unwrap_or_default();

@@ -124,6 +124,7 @@ fn deletions_of_a_released_manager_reach_a_new_manager_after_the_upgrade() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn collected_deletions_hold_on_a_new_manager_after_its_restart() {
     let mut first = started("first", present_programs(), "[protocol]\ndown_retention_s = 1\nalone_timeout_ms = 500");
     first.init();

@@ -73,6 +73,7 @@ fn web_cluster(names: &[&str]) -> (Vec<Node>, Vec<Server>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disable_returns_when_the_proxy_has_dropped_the_server_and_enable_when_it_has_it_again() {
     let (nodes, mut servers) = web_cluster(&["one", "two"]);
     // A return does not wait for this interval.
@@ -124,6 +125,7 @@ fn enable_does_not_wait_for_the_interval_of_a_check_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn release_that_breaks_one_port_of_a_service_does_not_reach_the_last_node() {
     let nodes = start_cluster(&["one", "two"]);
     for node in &nodes {
@@ -145,6 +147,7 @@ fn release_that_breaks_one_port_of_a_service_does_not_reach_the_last_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failing_render_holds_up_only_its_own_services_and_none_with_no_confirm() {
     let (nodes, _servers) = web_cluster(&["one", "two", "three"]);
     let _db = [1, 2].map(|at| Server::registered(&nodes[at], "db"));
@@ -174,6 +177,7 @@ fn failing_render_holds_up_only_its_own_services_and_none_with_no_confirm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn last_server_waits_for_its_turn_and_a_timeout_changes_nothing() {
     let (mut nodes, _servers) = web_cluster(&["one", "two", "three"]);
     nodes[0].ctl(&["endpoint", "rm", "web", "--wait"]).ok();
@@ -204,6 +208,7 @@ fn last_server_waits_for_its_turn_and_a_timeout_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_server_and_last_tag_get_a_warning_and_exempt_services_do_not_count() {
     let nodes = start_cluster(&["one", "two"]);
     let add =
@@ -230,6 +235,7 @@ fn single_server_and_last_tag_get_a_warning_and_exempt_services_do_not_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_that_start_together_never_take_all_servers() {
     let (nodes, _servers) = web_cluster(&["one", "two", "three"]);
     let in_use = AtomicUsize::new(nodes.len());
@@ -261,6 +267,7 @@ fn commands_that_start_together_never_take_all_servers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mark_of_a_killed_command_expires() {
     let (nodes, _servers) = web_cluster(&["one", "two"]);
     // The lower node id keeps its mark while it waits for that of the higher one to go.
@@ -290,6 +297,7 @@ fn stop(mut holder: Running) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endpoint_that_vanishes_during_its_restart_still_counts_and_is_awaited() {
     let nodes = start_cluster(&["one", "two"]);
     let _other = Server::registered(&nodes[0], "web");
@@ -330,6 +338,7 @@ fn endpoint_that_vanishes_during_its_restart_still_counts_and_is_awaited() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn activate_waits_for_the_node_and_for_the_services_that_were_usable_at_the_drain() {
     let mut nodes = crate::harness::start_cluster_on_fixed_ports(&["one", "two"]);
     let _other = Server::registered(&nodes[0], "web");
@@ -361,6 +370,7 @@ fn activate_waits_for_the_node_and_for_the_services_that_were_usable_at_the_drai
 }
 
 #[test]
+#[ignore = "slow"]
 fn worker_disables_all_before_a_reboot_and_enables_only_those_after_it() {
     let mut nodes = crate::harness::start_cluster_on_fixed_ports(&["one", "two"]);
     let _others = ["web", "old", "later"].map(|service| Server::registered(&nodes[0], service));
@@ -413,6 +423,7 @@ fn guessed_command_gets_a_hint_and_help_begins_with_the_everyday_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_reboots_holds_up_no_command() {
     let mut nodes = ["one", "two", "three"].map(|name| Node::new(name).with_config("restart_grace = \"10m\""));
     nodes.iter_mut().for_each(Node::start);

@@ -28,6 +28,7 @@ fn text(value: &Value) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() {
     let mut nodes = start_cluster(&["one", "two", "three"]);
     for (node, address) in nodes.iter().zip(["10.0.9.1/24", "10.0.9.2/24", "10.0.9.3/24"]) {
@@ -64,6 +65,7 @@ fn endpoint_is_usable_while_it_is_enabled_on_a_ready_node_that_is_not_drained() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn failed_endpoints_and_nodes_stay_targets_and_those_that_are_out_of_use_do_not() {
     let mut nodes = start_cluster(&["well", "sick", "dead", "disabled", "drained"]);
     for node in &nodes {

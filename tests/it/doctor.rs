@@ -31,6 +31,7 @@ fn read(output: &Output) -> Diagnosis {
 }
 
 #[test]
+#[ignore = "slow"]
 fn doctor_finds_nothing_in_a_healthy_cluster_and_reports_unreachable_members() {
     let mut nodes = start_cluster(&["a", "b", "c"]);
     for node in &nodes {

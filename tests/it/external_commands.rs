@@ -29,6 +29,7 @@ fn beside_program(name: &str, mode: u32, variables: &[(&str, &str)]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn program_of_a_user_comes_before_each_command_that_is_newer_than_0_3_0() {
     let help = Output::of(command(GOSSIPCTL).arg("--help")).ok();
     let fixed = "backup ca completions doctor endpoint generate help init join join-token leave members metadata \

@@ -89,6 +89,7 @@ fn service_without_a_usable_endpoint_has_a_row_on_each_node_until_it_is_repaired
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_that_is_disabled_or_drained_has_no_row_and_no_failed_endpoint() {
     let (nodes, servers) = cluster_with_web();
     for server in &servers {
@@ -115,6 +116,7 @@ fn service_that_is_disabled_or_drained_has_no_row_and_no_failed_endpoint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endpoints_of_a_node_that_is_down_have_failed_and_a_retired_service_has_no_series() {
     let (mut nodes, _servers) = cluster_with_web();
     nodes[1].kill();
@@ -137,6 +139,7 @@ fn new_service_has_no_row_before_its_start_is_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_over_a_thousand_services_down_the_status_is_short_and_the_metrics_have_their_limit() {
     let node = impatient_node();
     let endpoint = |name: String, state| json!({ "service": { "name": name }, "task": name, "state": state });

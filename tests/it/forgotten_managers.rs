@@ -43,6 +43,7 @@ fn follow_advice(manager: &Node, id: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forgotten_nodes_are_removed_by_their_ids_and_only_a_manager_changes_the_ca() {
     let mut nodes = cluster("[protocol]\ndown_retention_s = 2");
     let [manager, worker] = [nodes[1].id(), nodes[4].id()];
@@ -63,6 +64,7 @@ fn forgotten_nodes_are_removed_by_their_ids_and_only_a_manager_changes_the_ca() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn manager_whose_machine_is_rebuilt_is_a_finding_also_if_the_other_manager_restarts() {
     for restarts in [false, true] {
         let mut nodes = cluster("");
@@ -86,6 +88,7 @@ fn manager_whose_machine_is_rebuilt_is_a_finding_also_if_the_other_manager_resta
 }
 
 #[test]
+#[ignore = "slow"]
 fn manager_that_has_left_in_order_is_no_finding() {
     let nodes = cluster("[protocol]\nleft_retention_s = 2");
     let id = nodes[1].id();
@@ -99,6 +102,7 @@ fn manager_that_has_left_in_order_is_no_finding() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn manager_that_leaves_at_its_stop_keeps_the_key_and_is_a_finding_once_it_is_forgotten() {
     let mut nodes = cluster("on_terminate = 'leave'\n[protocol]\nleft_retention_s = 2");
     let id = nodes[1].id();

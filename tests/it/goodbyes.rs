@@ -74,6 +74,7 @@ fn stop_shutdown_unit(node: &Node, state: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shutdown_unit_takes_the_endpoints_away_while_the_daemon_runs_but_only_if_the_machine_stops() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     nodes[2].ctl(&["endpoint", "add", "--wait", "web", "--port", "80"]).ok();

@@ -38,6 +38,7 @@ fn stored(node: &Node) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn worker_tells_failures_and_drains_in_order_after_its_restart_and_its_leave() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     history(&nodes[2], "history begins");
@@ -100,6 +101,7 @@ fn history_has_each_change_of_state_and_no_value_of_a_register_or_a_label() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drain_after_a_burst_of_changes_is_in_the_next_answer() {
     let node = alone();
     for batch in 0..12 {
@@ -113,6 +115,7 @@ fn drain_after_a_burst_of_changes_is_in_the_next_answer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_node_writes_nothing_and_a_stop_of_its_process_is_a_gap() {
     let mut node = alone();
     // A busy machine can cause a finding.

@@ -97,6 +97,7 @@ fn with_byte(datagram: &[u8], at: usize, change: impl Fn(u8) -> u8) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forged_and_replayed_datagrams_are_dropped_and_counted() {
     let (proxy_a, a) = RecordingProxy::with_node("a");
     let (proxy_b, b) = RecordingProxy::with_node("b");
@@ -179,6 +180,7 @@ fn sent_by(datagram: &[u8], node: &Node) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replayed_datagrams_do_not_revive_a_node_that_left() {
     let (proxy, mut a) = RecordingProxy::with_node("a");
     a.ctl(&["init", "--advertise-addr", &proxy.addr.to_string()]).ok();

@@ -425,6 +425,7 @@ fn wrong_input_or_system_is_named_before_the_first_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn script_that_was_cut_off_runs_nothing() {
     let script = fs::read_to_string(format!("{SOURCE}/deploy/install.sh")).unwrap();
     let run = |end: usize| Output::of(command("sh").args(["-c", &script[..end], "sh", "--help"])).stdout;

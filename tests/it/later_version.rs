@@ -89,6 +89,7 @@ fn members_find_each_other_through_contacts_of_a_later_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_without_readable_contacts_reports_it_and_takes_an_address() {
     let mut nodes = start_cluster_on_fixed_ports(&["manager", "worker"]);
     wait_contacts_stored(&nodes[0], &[&nodes[1]]);

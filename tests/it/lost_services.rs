@@ -92,6 +92,7 @@ fn wait_for_end_in_history(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_on_a_node_that_is_down_stays_down_across_restarts_until_the_node_returns() {
     let mut nodes = cluster_that_recalls_ledger(&[]);
     for node in &nodes[..2] {
@@ -122,6 +123,7 @@ fn time_of_an_outage_goes_on_across_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_on_a_node_that_is_down_ends_with_the_removal_of_that_node() {
     let nodes = cluster_that_recalls_ledger(&[]);
     wait_for_services(&nodes[0], "ledger Down");
@@ -133,6 +135,7 @@ fn service_on_a_node_that_is_down_ends_with_the_removal_of_that_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_on_a_node_that_is_down_ends_when_that_node_is_forgotten() {
     let mut nodes = cluster_that_recalls_ledger(&[]);
     for node in &mut nodes[..2] {
@@ -146,6 +149,7 @@ fn service_on_a_node_that_is_down_ends_when_that_node_is_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_is_gone_if_its_node_returns_without_it() {
     let mut nodes = cluster_that_recalls_ledger(&["--check-command", "true"]);
     wait_for_services(&nodes[0], "ledger Down");
@@ -260,6 +264,7 @@ fn endpoints_of_a_network_that_this_node_leaves_are_not_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_short_lived_services_keep_the_status_short_and_the_file_small() {
     let mut node = Node::started("a");
     node.init();

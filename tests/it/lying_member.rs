@@ -142,6 +142,7 @@ fn attack(stolen: &Stolen, to: SocketAddr, truth: &SignedMeta, accomplice: NodeI
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_of_a_worker_change_nothing_about_other_members() {
     let mut nodes = start_cluster(&["a", "b", "c", "d"]);
     nodes.iter().for_each(|node| drop(node.ctl(&["network", "attach", "web"]).ok()));

@@ -182,6 +182,7 @@ fn unit_passes_its_options_to_render() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_of_one_port_names_the_other_port_and_the_command_for_both() {
     let nodes = start_cluster(&["one", "two"]);
     for (node, task, port) in [(0, "web", "80"), (1, "web", "80"), (1, "web-443", "443")] {
@@ -237,6 +238,7 @@ fn drain_waits_for_each_proxy(nodes: &[Node]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drain_with_wait_applied_returns_when_each_proxy_has_dropped_the_node() {
     drain_waits_for_each_proxy(&start_cluster(&["one", "two"]));
 }

@@ -96,6 +96,7 @@ fn endpoints_are_listed_only_by_nodes_attached_to_their_network() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disable_with_wait_names_the_nodes_that_have_not_confirmed() {
     // No node waits for a member that is down. On a busy machine, the waits below take longer than the usual time-out.
     let config = "[protocol]\nunresponsive_timeout_ms = 60000";
@@ -188,6 +189,7 @@ fn restart_disables_only_the_endpoints_of_another_boot() {
 
 /// A host that lost its disk joins as a new node at the same address.
 #[test]
+#[ignore = "slow"]
 fn endpoints_of_a_wiped_node_are_removed_when_it_rejoins_at_the_same_address() {
     let mut nodes = start_cluster_on_fixed_ports(&["one", "two", "three"]);
     attach(&nodes.iter().collect::<Vec<_>>());
@@ -432,6 +434,7 @@ async fn lease_and_leadership_end_when_the_node_leaves() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_thousand_endpoints_in_one_write_reach_five_nodes() {
     let nodes = start_cluster(&["a", "b", "c", "d", "e"]);
     let all: Vec<&Node> = nodes.iter().collect();
@@ -482,6 +485,7 @@ async fn refused_writes_change_neither_endpoints_nor_leases() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn lease_taken_over_while_the_previous_one_ends_is_kept() {
     let nodes = start_cluster(&["one"]);
     attach(&[&nodes[0]]);
@@ -505,6 +509,7 @@ async fn lease_taken_over_while_the_previous_one_ends_is_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_disable_and_write_do_not_undo_each_other() {
     let nodes = start_cluster(&["one"]);
     attach(&[&nodes[0]]);

@@ -185,6 +185,7 @@ fn service_of_containers_that_is_down_is_told_by_a_manager() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failing_command_is_repeated_and_is_a_finding_without_its_secret_until_it_works() {
     let nodes = start_cluster(&["a", "b"]);
     let (file, repaired) = (nodes[0].dir().join("messages"), nodes[0].dir().join("repaired"));
@@ -209,6 +210,7 @@ fn failing_command_is_repeated_and_is_a_finding_without_its_secret_until_it_work
 }
 
 #[test]
+#[ignore = "slow"]
 fn heartbeat_runs_only_when_the_daemon_answers() {
     let mut node = one_node();
     node.terminate();

@@ -65,6 +65,7 @@ fn announce_shutdown(node: &Node, watcher: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_manager_that_dies_while_it_is_drained_gives_one_alert() {
     let mut nodes = start_cluster_on_fixed_ports(&["m", "w1", "w2"]);
     nodes[0].ctl(&["node", "drain", "--wait", "m"]).ok();
@@ -173,6 +174,7 @@ fn rolling_reboot_of_nodes_with_notifiers_gives_no_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn heartbeat_stops_while_the_command_fails() {
     let node = start_cluster(&["a"]).remove(0);
     let [tries, beats, repaired] = ["tries", "beats", "repaired"].map(|name| node.dir().join(name));

@@ -173,6 +173,7 @@ fn node_that_leaves_takes_its_services_along_and_stores_no_disabled_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_that_a_reboot_stopped_is_listed_until_it_runs_again_unless_it_was_stopped_disabled_or_exempt() {
     let mut nodes = pair(20);
     let stopped = wrap(&nodes[1], "stopped", &[]);

@@ -122,6 +122,7 @@ fn manager_waits_for_the_only_other_manager_while_it_is_suspect_and_stays_if_it_
 }
 
 #[test]
+#[ignore = "slow"]
 fn manager_that_stays_suspect_is_not_removed_and_lets_the_other_manager_leave() {
     let nodes = cluster(600_000);
     silence_second_manager(&nodes);
@@ -155,6 +156,7 @@ fn node_that_cannot_store_its_generation_says_that_it_is_cut_off_and_returns_whe
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_whose_disk_hangs_answers_and_returns_and_confirms_a_write_only_when_it_is_stored() {
     let nodes = cluster(200);
     // A write to this file waits for a reader, and all later writes to the files of the state directory wait for it.

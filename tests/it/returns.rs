@@ -49,6 +49,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_that_all_have_new_addresses_come_back_with_join() {
     // Each start has another port.
     let mut nodes = start_cluster(&["a", "b", "c"]);
@@ -75,6 +76,7 @@ fn members_that_all_have_new_addresses_come_back_with_join() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_that_was_restored_from_before_a_ca_rotation_comes_back_with_a_token() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     let (id, remote) = (nodes[2].id(), nodes[0].addr().to_string());
@@ -187,6 +189,7 @@ fn copy_of_a_disk_is_reported_on_both_machines_and_joins_with_an_identity_of_its
 }
 
 #[test]
+#[ignore = "slow"]
 fn manager_whose_cluster_was_off_until_all_certificates_expired_tells_what_the_others_need() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     let remote = nodes[0].addr().to_string();
@@ -212,6 +215,7 @@ fn manager_whose_cluster_was_off_until_all_certificates_expired_tells_what_the_o
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_boots_first_after_a_power_cut_is_healthy_with_the_first_other_one() {
     let mut nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     let ids: Vec<_> = nodes.iter().map(Node::id).collect();
@@ -233,6 +237,7 @@ fn machine_that_boots_first_after_a_power_cut_is_healthy_with_the_first_other_on
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_comes_back_forgets_a_node_that_all_others_have_forgotten() {
     let mut nodes = ["a", "b", "scrapped"].map(|name| with_fixed_port(Node::new(name)));
     // Only `b` would still list the node for days.

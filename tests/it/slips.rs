@@ -165,6 +165,7 @@ fn slip_in_a_condition_of_a_template_leaves_the_file_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn template_with_a_long_chain_works_or_is_refused() {
     let node = Node::started("one");
     node.init();

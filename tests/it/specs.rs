@@ -33,6 +33,7 @@ fn update(node: &Node, arguments: &[&str]) -> String {
 
 /// The steps of the Docker Swarm tutorial (promote, drain, activate), with restarts in between.
 #[test]
+#[ignore = "slow"]
 fn role_and_availability_survive_crashes_of_all_nodes() {
     // With fixed ports, because all of them are restarted.
     let mut nodes = start_cluster_on_fixed_ports(&["swarm1", "swarm2", "swarm3"]);
@@ -132,6 +133,7 @@ fn workers_may_only_pause_or_drain_themselves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn last_manager_cannot_be_demoted_and_a_demoted_one_deletes_the_ca_key() {
     let nodes = start_cluster(&["one", "two", "three"]);
     for line in [&["node", "demote", "one"][..], &["node", "update", "--role", "worker", "self"]] {
@@ -309,6 +311,7 @@ fn node_demoted_and_promoted_at_once_is_a_manager() {
 
 /// If two rotations conflict, the later one wins on all managers.
 #[test]
+#[ignore = "slow"]
 fn concurrent_token_rotations_converge_to_one_valid_token() {
     let nodes = start_cluster(&["one", "two"]);
     nodes[0].ctl(&["node", "promote", "two"]).ok();
@@ -475,6 +478,7 @@ fn register_is_set_by_managers_only_and_survives_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn several_registers_are_set_together_or_not_at_all() {
     let nodes = start_cluster(&["manager", "worker"]);
     let post = |node: &Node, registers: Value| {

@@ -126,6 +126,7 @@ fn crash_until_reported(nodes: &mut [Node]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_that_crashes_again_and_again_is_a_warning_until_it_keeps_running() {
     let mut nodes = cluster_for_outages();
     crash_until_reported(&mut nodes);

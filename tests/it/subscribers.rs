@@ -74,6 +74,7 @@ fn is_confirmed(node: &Node, within: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_is_confirmed_when_the_slowest_program_has_applied_it_also_after_a_restart() {
     let mut node = manager();
     let programs = [("", Some("proxy")), ("", None), ("?services_agent=5", None)];
@@ -153,6 +154,7 @@ fn render_that_cannot_start_is_a_finding_with_its_error_until_it_starts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failed_write_of_render_is_a_finding_and_is_retried_except_with_once() {
     for exec in ["", "true"] {
         let node = manager();

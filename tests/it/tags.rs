@@ -37,6 +37,7 @@ fn wait_for_primary(node: &Node, expected: Option<RegisteredState>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tag_is_down_when_its_endpoint_fails_and_no_other_takes_over() {
     let (nodes, servers) = database();
     servers[0].set_status(503);

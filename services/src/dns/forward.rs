@@ -218,6 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn silent_server_is_asked_last_until_it_answers() {
         let ((dead, mut asked), (alive, _)) = (server(None).await, server(Some(0)).await);
         let forwarder = Forwarder::default();

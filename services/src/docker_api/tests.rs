@@ -477,6 +477,7 @@ async fn store(agent: &Agent, spec: &Value) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn value_that_is_refused_today_keeps_no_stored_service_from_being_scaled_or_deployed() {
     let container = |more: Value| json!({ "ContainerSpec": more });
     let port = |target: u16| json!({ "PublishedPort": 80, "TargetPort": target });

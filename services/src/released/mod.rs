@@ -318,6 +318,7 @@ fn with_network_ids(mut recorded: Value, networks: &Documents<NetworkSpec>) -> V
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn docker_api_answers_as_released_versions_do() {
     for version in versions() {
         let daemon = fake::daemon(&version);

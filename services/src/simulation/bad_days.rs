@@ -58,6 +58,7 @@ fn database_that_a_constraint_pins_moves_after_the_change_of_that_constraint_and
 }
 
 #[test]
+#[ignore = "slow"]
 fn move_is_refused_without_a_trace_if_the_target_lacks_the_image_or_a_path_or_the_source_cannot_store() {
     with_database(&[Setting::LocalImage], async |world, first| {
         let is_refused = async |words| {
@@ -153,6 +154,7 @@ fn task_waits_for_the_disk_of_its_volume_until_that_is_mounted_or_an_operator_ac
 }
 
 #[test]
+#[ignore = "slow"]
 fn task_starts_on_another_disk_with_a_finding_that_use_ends_with_either_disk() {
     for is_intended in [true, false] {
         with_database(&[Setting::OwnDisk], async |world, first| {

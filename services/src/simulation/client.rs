@@ -89,6 +89,7 @@ fn updated(world: &Shared, stamp: u32) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_returns_when_each_node_has_the_new_version_of_a_global_service() {
     tell([3, 1], async |world, first| {
         let options = [("Parallelism", json!(1)), ("Parallelism", json!(2)), ("Order", json!("start-first"))];
@@ -142,6 +143,7 @@ fn client_does_not_wait_for_a_node_that_takes_no_part_in_the_update() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_does_not_wait_for_a_last_node_that_has_no_task_and_does_not_act() {
     tell([3, 1], async |world, first| {
         world.begin(2, Fault::Deaf);

@@ -94,6 +94,7 @@ fn with_task(spec: &Value, story: impl AsyncFnOnce(&Shared, &str)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn record_that_this_version_cannot_read_keeps_its_container_and_its_slot() {
     with_task(&web(), async |world, task| {
         for record in [

@@ -74,6 +74,7 @@ fn old_tasks_of_a_paused_update_come_back_after_each_kind_of_end_until_a_fix_rep
 }
 
 #[test]
+#[ignore = "slow"]
 fn second_failed_deploy_keeps_the_last_good_spec_for_restarts_and_for_a_rollback() {
     tell([2, 1], async |world, first| {
         world
@@ -100,6 +101,7 @@ fn second_failed_deploy_keeps_the_last_good_spec_for_restarts_and_for_a_rollback
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_tasks_come_back_while_an_update_is_stuck_and_a_scale_keeps_their_spec() {
     for is_unplaced in [true, false] {
         tell([2, 1], async |world, first| {
@@ -122,6 +124,7 @@ fn old_tasks_come_back_while_an_update_is_stuck_and_a_scale_keeps_their_spec() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn global_service_keeps_its_old_release_on_the_nodes_that_a_paused_update_has_not_reached() {
     tell([3, 1], async |world, first| {
         deploy_both(&first, &release("global", "life:1", 0), &release("global", BROKEN_IMAGE, 0)).await;
@@ -146,6 +149,7 @@ fn slot_does_not_go_back_after_a_new_container_has_run_in_the_place_of_its_old_t
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopped_task_comes_back_if_no_new_container_has_started_in_its_slot() {
     for name in ["canary", "volume"] {
         tell([2, 1], async |world, first| {

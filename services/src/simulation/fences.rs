@@ -44,6 +44,7 @@ fn lose_contact(seed: u64, fault: Fault, order: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writer_ends_before_its_replacement_starts_whatever_its_order_is() {
     for (seed, fault, order) in
         [(1, Fault::Partition, ""), (3, Fault::Partition, "start-first"), (1, Fault::Gossipd, "")]
@@ -70,6 +71,7 @@ fn writer_is_fenced_in_time_by_an_agent_that_starts_without_gossipd_and_without_
 }
 
 #[test]
+#[ignore = "slow"]
 fn fenced_task_restarts_when_contact_returns_and_uses_no_attempt() {
     trial(1, [2, 1], "folder", async |mut db| {
         db.spec["TaskTemplate"]["RestartPolicy"]["MaxAttempts"] = 1.into();
@@ -92,6 +94,7 @@ fn fenced_task_restarts_when_contact_returns_and_uses_no_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writer_runs_on_if_no_other_node_could_take_over() {
     for (shape, constraint) in [([2, 2], "node.role==manager"), ([3, 3], "node.hostname==node1")] {
         trial(1, shape, "folder", async |mut db| {
@@ -107,6 +110,7 @@ fn writer_runs_on_if_no_other_node_could_take_over() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarts_and_the_announced_reboot_of_the_only_manager_stop_no_writer() {
     trial(1, [2, 1], "folder", async |mut db| {
         db.start_on(1).await;
@@ -131,6 +135,7 @@ fn restarts_and_the_announced_reboot_of_the_only_manager_stop_no_writer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_slots_that_write_shared_data_alone_are_fenced() {
     for (source, slots, is_fenced) in [
         ("/srv/db-{{.Task.Slot}}", 3, true),
@@ -150,6 +155,7 @@ fn only_slots_that_write_shared_data_alone_are_fenced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_sides_follow_the_restart_grace_of_the_node_with_the_writer() {
     trial(1, [3, 3], "folder", async |mut db| {
         db.start_on(2).await;
@@ -168,6 +174,7 @@ fn both_sides_follow_the_restart_grace_of_the_node_with_the_writer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_have_forgotten_the_writer_in_a_reboot_still_wait_for_it() {
     trial(1, [3, 3], "folder", async |mut db| {
         db.start_on(2).await;

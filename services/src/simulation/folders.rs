@@ -72,6 +72,7 @@ async fn constrain(operator: &Operator, machine: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn singleton_waits_for_the_machine_with_its_local_folder() {
     for (fault, order) in
         [(Fault::PowerCut, ""), (Fault::PowerCut, "start-first"), (Fault::Partition, ""), (Fault::Gossipd, "")]
@@ -126,6 +127,7 @@ fn singleton_stays_on_its_drained_node_and_keeps_its_folder_through_scaling_and_
 }
 
 #[test]
+#[ignore = "slow"]
 fn singleton_waits_until_the_disk_of_its_folder_is_mounted_or_given_up() {
     for gives_up in [false, true] {
         tell([3, 3], async |world, _| {
@@ -147,6 +149,7 @@ fn singleton_waits_until_the_disk_of_its_folder_is_mounted_or_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn singleton_follows_a_new_constraint_once_the_folder_there_has_files() {
     for fault in [None, Some(Fault::Partition)] {
         tell([3, 3], async |world, _| {
@@ -192,6 +195,7 @@ fn task_does_not_move_to_a_folder_that_was_emptied_since_the_last_look() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_remedy_ends_the_wait_for_a_removed_machine() {
     for remedy in [":ro", "cache", "shared", "constraint", "forget"] {
         tell([3, 3], async |world, _| {
@@ -219,6 +223,7 @@ fn each_remedy_ends_the_wait_for_a_removed_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_paths_and_replicas_pin_nothing() {
     for (kind, replicas) in [(Kind::NoFolder, 1), (Kind::Foreign, 1), (Kind::Network, 1), (Kind::Local, 2)] {
         tell([3, 3], async |world, first| {

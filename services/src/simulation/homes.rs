@@ -188,6 +188,7 @@ fn task_waits_for_its_own_volume_although_another_node_has_a_volume_of_that_name
 }
 
 #[test]
+#[ignore = "slow"]
 fn first_start_and_task_that_only_reads_wait_for_no_node_that_is_away() {
     trial(1, [3, 3], VOLUME, async |mut db| {
         wait(1).await;

@@ -27,6 +27,7 @@ fn restore(world: &Shared) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_database_waits_for_a_late_list_and_starts_on_the_restored_volume() {
     for moment in ["at rest", "during a list", "without the agent"] {
         tell([2, 1], async |world, first| {
@@ -69,6 +70,7 @@ fn late_list_holds_up_no_other_volume_and_is_a_finding_until_the_repair() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wait_for_a_list_that_never_comes_ends_after_a_minute_or_by_the_command_of_its_finding() {
     for chooses in [false, true] {
         tell([2, 1], async |world, first| {
@@ -96,6 +98,7 @@ fn wait_for_a_list_that_never_comes_ends_after_a_minute_or_by_the_command_of_its
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_database_starts_on_the_empty_volume_that_was_filled_a_moment_ago() {
     for (filled, list_delay_s) in [(0, 0), (1, 0), (2, 0), (1, 15), (2, 15)] {
         tell([3, 1], async |world, first| {

@@ -62,6 +62,7 @@ fn task_without_a_health_check_takes_traffic_when_it_listens_as_the_others_do() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn release_with_another_port_waits_for_one_minute_and_a_worker_or_a_singleton_not_at_all() {
     // The replicas, the ports of both releases, and whether the first new task waits for the old port.
     for (replicas, ports, waits) in

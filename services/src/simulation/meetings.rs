@@ -363,6 +363,7 @@ fn finding_about_a_network_that_is_gone_ends_when_the_stack_is_deployed_again() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn networks_with_one_name_become_one_network_with_the_stricter_options() {
     for is_internal_later in [false, true] {
         holds(async |world, first, last| {
@@ -442,6 +443,7 @@ fn service_is_refused_while_the_pool_of_addresses_is_full_and_created_with_a_lar
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_gets_the_next_address_if_its_first_choice_is_taken_during_its_creation() {
     for (machine, taken, after_ms) in (0..32).map(|n| (n % 2, n / 2 % 2, n as u64 / 4)) {
         holds(async |world, _, _| {

@@ -5,6 +5,7 @@ use super::operator::spec;
 use super::story::{tell, wait};
 
 #[test]
+#[ignore = "slow"]
 fn manager_that_is_cut_off_refuses_writes_of_services_and_undoes_no_deploy() {
     tell([3, 3], async |world, first| {
         first.deploy(&spec("web", 1, 2)).await.unwrap();

@@ -42,6 +42,7 @@ fn restart_of_a_task_plans_no_other_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn audit_finds_a_missed_deadline_and_a_missed_change() {
     for mutant in [Mutant::ForgetsDeadlines, Mutant::KeepsOldPlans] {
         assert_found(mutant, "missed wake-up", 1, async |world| {

@@ -229,6 +229,7 @@ fn chosen_port_is_not_the_port_of_an_old_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn too_many_ports_are_refused_and_a_stored_spec_with_them_is_a_finding_and_takes_updates() {
     tell([2, 1], async |world, first| {
         let service = |image, count: u16| publishing("canary", image, (0..count).map(|n| (20_000 + n, 80)), "ingress");

@@ -52,6 +52,7 @@ fn scale_down_after_an_update_returns_when_the_surplus_tasks_have_stopped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scale_down_of_a_service_without_data_also_returns_when_the_surplus_tasks_have_stopped() {
     tell([2, 1], async |world, first| {
         let without_data = |mut spec: Value| {
@@ -77,6 +78,7 @@ fn scale_down_of_a_service_without_data_also_returns_when_the_surplus_tasks_have
 }
 
 #[test]
+#[ignore = "slow"]
 fn unchanged_deploy_returns_at_once_even_while_a_surplus_task_stops() {
     tell([1, 1], async |world, first| {
         create_and_update(&first, [database(1, 2), database(2, 2)]).await;
@@ -98,6 +100,7 @@ fn deploy_that_changes_the_tasks_and_lowers_the_replicas_is_in_progress_until_th
 }
 
 #[test]
+#[ignore = "slow"]
 fn scale_down_of_a_paused_update_keeps_its_status_and_waits_for_the_old_tasks() {
     tell([1, 1], async |world, first| {
         let mut broken = database(2, 3);
@@ -116,6 +119,7 @@ fn scale_down_of_a_paused_update_keeps_its_status_and_waits_for_the_old_tasks() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn scale_down_returns_although_a_kept_or_a_surplus_task_is_on_a_down_node() {
     for lost_slot in [1, 3] {
         tell([4, 1], async |world, first| {

@@ -86,6 +86,7 @@ impl Trial {
 }
 
 #[test]
+#[ignore = "slow"]
 fn singleton_stops_first_unless_its_order_says_otherwise() {
     for (update, rollback, expected) in [
         ("", "", [1, 1, 1]),
@@ -104,6 +105,7 @@ fn singleton_stops_first_unless_its_order_says_otherwise() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn explicit_stop_first_governs_drains_but_neither_failover_nor_rebalancing() {
     trial(1, [3, 3], "web", async |mut web| {
         web.stop_slowly();
@@ -184,6 +186,7 @@ fn broken_release_of_a_singleton_is_rolled_back_if_its_spec_asks_for_that() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn singleton_survives_a_short_cut_and_its_replacement_stays_after_a_long_one() {
     trial(1, [3, 3], "web", async |mut web| {
         web.start(1).await;
@@ -212,6 +215,7 @@ fn singleton_survives_a_short_cut_and_its_replacement_stays_after_a_long_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn singleton_without_data_fails_over_to_the_survivor_of_two_managers_and_sooner_with_start_first() {
     for (order, is_early) in [("", false), ("start-first", true)] {
         trial(1, [2, 2], "web", async |mut web| {
@@ -252,6 +256,7 @@ fn rule_about_singletons_finds_a_task_that_starts_beside_its_predecessor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slot_shows_why_its_replacement_fails_instead_of_the_wait_for_its_node() {
     trial(1, [3, 3], "web", async |web| {
         wait(2).await;

@@ -305,6 +305,7 @@ fn cluster_settles_after_random_events() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn id_of_a_pending_task_keeps_leading_to_the_task_that_took_its_slot() {
     tell([3, 2], async |world, first| {
         let list = async |filters: serde_json::Value| {

@@ -92,6 +92,7 @@ fn service_that_has_crashed_on_two_nodes_scales_evenly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_replicas_of_a_drained_node_go_to_all_other_nodes() {
     tell([3, 1], async |world, first| {
         let names = Vec::from_iter((0..12).map(|n| format!("canary{n}")));

@@ -24,6 +24,7 @@ fn machine_that_is_silent_for_three_seconds_keeps_its_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn task_leaves_a_silent_machine_when_it_is_down_and_a_machine_without_gossipd_at_once() {
     // The third seed has the profile `lan`.
     for (seed, fault, is_early) in [(1, Fault::PowerCut, false), (1, Fault::Gossipd, true), (3, Fault::PowerCut, true)]

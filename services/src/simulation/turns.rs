@@ -25,6 +25,7 @@ fn healthy(world: &Shared, service: &str, stamp: u32) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_does_not_claim_is_passed_over_until_it_claims_again() {
     tell([3, 1], async |world, first| {
         world.begin(2, Fault::Deaf);

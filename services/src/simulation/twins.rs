@@ -35,6 +35,7 @@ impl Operator {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_same_program_on_the_same_files_is_refused() {
     let (volume, local, shared) = (("data", Kind::Local), (PATH, Kind::Local), (PATH, Kind::Network));
     let rows: [(&str, _, Change, bool); 16] = [

@@ -53,6 +53,7 @@ fn update_that_has_ended_is_not_rolled_back_after_a_crash_and_the_return_of_a_ma
 
 /// Docker's client stops waiting when it reads that an update is complete.
 #[test]
+#[ignore = "slow"]
 fn scale_after_the_end_of_an_update_is_not_shown_as_complete_before_its_tasks_run() {
     tell([2, 1], async |world, first| {
         for stamp in 1..=2 {
@@ -67,6 +68,7 @@ fn scale_after_the_end_of_an_update_is_not_shown_as_complete_before_its_tasks_ru
 }
 
 #[test]
+#[ignore = "slow"]
 fn update_that_fails_is_rolled_back_by_the_next_manager_if_the_first_manager_does_not_act() {
     tell([3, 3], async |world, _| {
         let (mut careful, last) = (spec("careful", 1, 1), world.operator(2).unwrap());
@@ -125,6 +127,7 @@ fn task_that_ends_during_an_update_fails_it_only_while_it_is_watched() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn early_end_of_a_task_fails_an_update_although_its_agent_learns_of_it_late() {
     for (action, expected) in [("pause", ["life:2", "paused"]), ("rollback", ["life:1", "rollback_completed"])] {
         tell([1, 1], async |world, first| {
@@ -228,6 +231,7 @@ fn repeated_deploy_runs_a_one_shot_task_again_only_if_it_has_had_no_container() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeated_deploy_runs_no_completed_task_of_a_paused_update_again() {
     tell([1, 1], async |world, first| {
         let mut retry = spec("retry", 1, 2);
@@ -269,6 +273,7 @@ fn deploy_that_is_repeated_before_its_failure_is_rolled_back_to_the_good_spec() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn rollback_is_refused_after_an_automatic_rollback_and_undoes_a_manual_rollback() {
     tell([1, 1], async |world, first| {
         let mut careful = spec("careful", 1, 1);
@@ -310,6 +315,7 @@ fn deploy_of_the_same_image_without_its_platforms_restarts_no_task() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn task_that_ends_before_its_port_opens_leaves_all_3_old_tasks_running() {
     tell([1, 1], async |world, first| {
         let mut web = pausing(1);

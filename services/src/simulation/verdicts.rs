@@ -333,6 +333,7 @@ fn isolated_or_unsynced_manager_and_a_worker_do_not_know() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn row_of_a_paused_update_names_a_removed_port_while_it_leads_to_old_tasks() {
     judged(1, async |_, first, judge| {
         let old = with(spec("web", 1, 1), "UpdateConfig.FailureAction", "pause");

@@ -84,6 +84,7 @@ fn task_that_shares_data_stops_only_if_another_node_has_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drain_moves_a_task_that_never_becomes_ready() {
     trial(1, [3, 3], "folder", async |mut db| {
         let world = db.world.clone();

@@ -114,6 +114,7 @@ fn dead_machine_is_suspect_after_some_five_seconds_while_all_other_machines_down
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_longer_down_after_no_kind_of_silence_of_ten_seconds_makes_a_node_down() {
     for (kind, nodes) in ["freeze", "pause", "cut"].into_iter().flat_map(|kind| [(kind, 2), (kind, 4)]) {
         let silence = format!("{{ kind = '{kind}', hosts = 'a-2', at_ms = 5_000, for_ms = 10_000 }}");

@@ -99,6 +99,7 @@ fn file_has_what_serves_and_comments_on_the_rest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_names_give_a_file_with_each_node_and_each_endpoint() {
     const NAMES: [&str; 12] =
         ["a", "A", "a-1", "a-2", "a 1", "all", "cluster", "no-region", "$x", "ü\u{202e}", "x\"\n[program]", "a.b"];

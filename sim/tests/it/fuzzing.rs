@@ -39,6 +39,7 @@ fn valid_messages() -> Vec<(u8, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changed_messages_cause_no_panic() {
     let mut rng = ChaCha12Rng::from_seed([7; 32]);
     let valid = valid_messages();

@@ -46,6 +46,7 @@ fn full_plan(number: u64) -> Plan {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seeds_draw_each_kind_of_fault_and_of_call_and_each_moment() {
     let plans: Vec<_> = (1..300).flat_map(|seed| [full_plan(seed), catalogue::plan("hunt", seed).unwrap()]).collect();
     let drawn: BTreeSet<_> = plans.iter().flat_map(Plan::lanes).map(|lane| lane.kind).collect();

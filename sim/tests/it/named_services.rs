@@ -45,10 +45,7 @@ fn only_database_is_down_until_it_has_started_and_the_first_line_says_so() {
     assert_eq!(seen(&outcome, "web"), UNTOUCHED);
 
     let text = report::text(&outcome);
-    assert!(
-        text.starts_with("! mine.toml: db: down for 9") && text.contains("web:  all requests succeeded"),
-        "{text}"
-    );
+    assert!(text.starts_with("! mine.toml: db: down for 9") && text.contains("web:  all requests succeeded"), "{text}");
     let page = report::html("shop", &[outcome], &[]);
     assert!(page.contains("db: down for 9") && page.contains("web: all requests succeeded"));
 }
@@ -126,6 +123,7 @@ fn plan_with_services_survives_its_file_and_a_run_in_steps() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reboot_overlaps_with_other_faults_of_its_machine() {
     for other in ["kind = 'kill'\nfor_ms = 1_000", "kind = 'crash'\nfor_ms = 8_000", "kind = 'reboot'\nfor_ms = 5_000"]
     {

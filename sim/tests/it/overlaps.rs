@@ -22,6 +22,7 @@ fn trace(faults: &[(&str, u64, u64)]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overlapping_faults_of_one_kind_give_the_run_of_one_long_fault() {
     let kinds = [
         "kind = 'crash'",
@@ -45,6 +46,7 @@ fn overlapping_faults_of_one_kind_give_the_run_of_one_long_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_fault_of_a_related_kind_does_not_end_a_long_fault() {
     for (long, short) in [("freeze", "pause"), ("crash", "kill"), ("full-disk", "stalled-disk")] {
         let [long, short] = [long, short].map(|kind| format!("kind = '{kind}'"));

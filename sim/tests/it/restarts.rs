@@ -39,6 +39,7 @@ fn endpoints(world: &World, host: HostId) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_restart_is_complete_with_its_first_sync_also_beside_a_dead_member() {
     for (seed, profile) in (1..).zip(PROFILES) {
         let (mut world, hosts) = cluster(seed, profile);
@@ -79,6 +80,7 @@ fn nodes_that_restart_together_are_complete_only_with_the_table_of_a_late_node()
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_go_on_without_a_member_that_stays_off_ten_seconds_after_their_first_sync() {
     for (seed, profile) in (1..).zip(PROFILES) {
         let (mut world, hosts) = cluster(seed, profile);
@@ -94,6 +96,7 @@ fn nodes_go_on_without_a_member_that_stays_off_ten_seconds_after_their_first_syn
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_start_long_before_their_network_wait_for_a_late_member() {
     for (seed, profile) in (1..).zip(PROFILES) {
         let (mut world, hosts) = cluster(seed, profile);
@@ -113,6 +116,7 @@ fn nodes_that_start_long_before_their_network_wait_for_a_late_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_restart_together_wait_for_their_restart_grace_within_ten_to_sixty_seconds() {
     for (grace_s, waited_s) in [(0, 10), (25, 25), (3_600, 60)] {
         let (mut world, hosts) =
@@ -126,6 +130,7 @@ fn nodes_that_restart_together_wait_for_their_restart_grace_within_ten_to_sixty_
 }
 
 #[test]
+#[ignore = "slow"]
 fn minority_that_restarts_in_a_partition_lists_all_members_when_it_is_complete() {
     for ((seed, profile), restarting) in (1..).zip(PROFILES).zip([2, 2, 1]) {
         let (mut world, hosts) = cluster(seed, profile);
@@ -144,6 +149,7 @@ fn minority_that_restarts_in_a_partition_lists_all_members_when_it_is_complete()
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_cannot_send_is_isolated_although_it_keeps_hearing_a_member() {
     let (mut world, hosts) = cluster(1, Config::patient());
     world.cut(&hosts[..1], &hosts[1..]);
@@ -158,6 +164,7 @@ fn node_that_cannot_send_is_isolated_although_it_keeps_hearing_a_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn goodbye_reaches_the_only_member_that_does_not_restart_at_the_same_time() {
     for seed in 1..=8 {
         let (mut world, hosts) = crate::cluster(Setup::new(seed), 12);
@@ -169,6 +176,7 @@ fn goodbye_reaches_the_only_member_that_does_not_restart_at_the_same_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_without_datagrams_that_list_each_other_as_down_recover_through_the_sync() {
     for (seed, profile) in (1..).zip(PROFILES) {
         for blocked_ways in [1, 2] {

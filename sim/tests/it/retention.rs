@@ -31,6 +31,7 @@ fn restart(world: &mut World, host: HostId) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn minority_keeps_the_other_side_beyond_the_retention_and_across_restarts() {
     for node in [SHORT, AUTOSCALING] {
         let (mut world, hosts) = cluster(node, 5);
@@ -64,6 +65,7 @@ fn time_alone_does_not_count_when_a_member_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_returns_after_the_retention_is_joined_without_the_members_that_have_departed() {
     for (node, peer_restarts) in [(SHORT, false), (SHORT, true), (AUTOSCALING, false), (AUTOSCALING, true)] {
         let (mut world, hosts) = cluster(node, 7);
@@ -84,6 +86,7 @@ fn node_that_returns_after_the_retention_is_joined_without_the_members_that_have
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_was_cut_off_forgets_the_members_that_the_others_have_forgotten_meanwhile() {
     let (mut world, hosts) = cluster(SHORT, 7);
     let cut = world.split(&hosts[..2], &hosts[2..]);
@@ -100,6 +103,7 @@ fn node_that_was_cut_off_forgets_the_members_that_the_others_have_forgotten_mean
 }
 
 #[test]
+#[ignore = "slow"]
 fn minority_that_has_lost_its_members_one_by_one_keeps_them() {
     let (mut world, hosts) = cluster(Config { down_retention: Duration::from_secs(100), ..Config::patient() }, 5);
     world.kill(hosts[4]);

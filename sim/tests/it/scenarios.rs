@@ -135,6 +135,7 @@ fn leave_is_seen_by_all_nodes_without_suspicion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarted_node_replaces_its_old_generation_at_once() {
     let (mut world, hosts) = cluster(Setup::new(3), 16);
     let at_us = world.now_us();

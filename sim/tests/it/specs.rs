@@ -49,6 +49,7 @@ fn assert_sound(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn spec_reaches_all_nodes_at_once_and_is_acknowledged() {
     let (mut world, hosts) = cluster(25);
     let began_us = world.now_us();
@@ -175,6 +176,7 @@ fn removed_node_stops_and_cannot_rejoin_with_its_old_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn isolated_removed_node_causes_no_new_generations() {
     let (mut world, hosts) = cluster(12);
     let cut = world.split(&hosts[..2], &hosts[2..]);

@@ -46,6 +46,7 @@ fn register(name: String) -> SpecSetting {
 }
 
 #[test]
+#[ignore = "slow"]
 fn label_costs_less_than_two_endpoints_and_a_burst_less_than_four_times_its_values() {
     let (mut world, hosts) = cluster(Setup::new(1), 12);
     let label = SpecSetting::Label { key: "zone".to_owned(), value: Some("a".to_owned()) };

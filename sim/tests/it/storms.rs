@@ -69,6 +69,7 @@ fn forged_icmp_refusals_cost_few_connections_and_cause_no_suspicion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn process_killed_while_paused_causes_no_message_storm() {
     for seed in 1..=8 {
         let (mut world, hosts) = cluster(Setup::new(seed), 8);

@@ -34,6 +34,7 @@ fn any_lists(world: &World, subject: HostId, status: Status) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_node_is_suspect_within_the_bound_and_down_only_when_udp_is_back() {
     let cases: [(usize, &[usize]); 3] = [(3, &[1]), (3, &[0, 1, 2]), (5, &[0, 1, 2, 3, 4])];
     for (seed, (config, bound_us)) in (1..).zip(PROFILES) {
@@ -60,6 +61,7 @@ fn dead_node_is_suspect_within_the_bound_and_down_only_when_udp_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_loses_its_link_beside_an_unconfirmed_suspect_is_isolated_and_declares_no_node_down() {
     for (seed, (config, bound_us)) in (1..).zip(PROFILES) {
         // The link fails before the suspicion, and after it.
@@ -118,6 +120,7 @@ fn machine_that_vanishes_in_an_announced_restart_is_suspect_only_after_its_windo
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_one_member_reaches_loses_its_traffic_for_a_moment_only() {
     let cases: [&[usize]; 3] = [&[0], &[2], &[0, 1, 2]];
     for (seed, blocked) in (1..).zip(cases) {

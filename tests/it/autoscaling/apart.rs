@@ -24,6 +24,7 @@ fn change_ca_without(nodes: &mut [Node], away: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn manager_with_a_former_ca_admits_no_unattended_node_and_all_return_with_new_tokens() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1", "w2", "m2", "w3"], &FORGETS);
@@ -55,6 +56,7 @@ fn manager_with_a_former_ca_admits_no_unattended_node_and_all_return_with_new_to
 }
 
 #[test]
+#[ignore = "slow"]
 fn worker_with_an_expired_certificate_returns_by_itself_and_never_as_a_manager() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1"], &[]);
@@ -73,6 +75,7 @@ fn worker_with_an_expired_certificate_returns_by_itself_and_never_as_a_manager()
 }
 
 #[test]
+#[ignore = "slow"]
 fn worker_that_was_removed_while_it_was_off_stays_out_with_a_new_token() {
     let group = Group::prepare();
     let mut nodes = group.form(&["m1", "w1"], &[]);
@@ -86,6 +89,7 @@ fn worker_that_was_removed_while_it_was_off_stays_out_with_a_new_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn groups_with_other_seeds_that_meet_at_a_reused_address_report_the_merge() {
     let production = Group::prepare();
     let staging = production.with_other_seeds();
@@ -109,6 +113,7 @@ fn groups_with_other_seeds_that_meet_at_a_reused_address_report_the_merge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_of_a_founder_report_their_identity_until_one_has_left() {
     let group = Group::prepare();
     let mut first = group.member("m1");

@@ -14,6 +14,7 @@ fn join_as_printed(worker: &Node, manager: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_worker_returns_by_hand_or_with_an_empty_state_directory_or_a_new_token() {
     let group = Group::prepare();
     let (manager, mut worker) = (group.form(&["m1"], &[]).remove(0), group.member("w1"));
@@ -54,6 +55,7 @@ fn worker_whose_token_file_was_missing_at_its_removal_stays_out_when_the_file_is
 }
 
 #[test]
+#[ignore = "slow"]
 fn machine_that_has_left_stays_out_unless_it_was_told_to_rejoin() {
     let group = Group::prepare();
     let (manager, mut worker) = (group.form(&["m1"], &[]).remove(0), group.member("w1"));

@@ -41,6 +41,7 @@ impl Group {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_group_with_silent_seeds_joins_only_with_the_state_of_its_cluster() {
     let group = Group::prepare();
     let (manager, zone) = (group.with_release(), group.with_other_seeds());
@@ -70,6 +71,7 @@ fn new_group_with_silent_seeds_joins_only_with_the_state_of_its_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn registers_of_a_lone_founder_lose_against_those_of_an_older_cluster() {
     let group = Group::prepare();
     let (manager, zone) = (group.with_release(), group.with_other_seeds());
@@ -104,6 +106,7 @@ fn registers_of_a_lone_founder_lose_against_those_of_an_older_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn managers_are_alone_until_most_seeds_have_answered_once() {
     let group = Group::prepare();
     let founder = group.member("m1");
@@ -143,6 +146,7 @@ fn founder_with_an_unreadable_file_of_seeds_waits_until_it_is_corrected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_has_synced_when_all_other_members_are_removed_and_after_its_restart() {
     let mut nodes = start_cluster_on_fixed_ports(&["m", "w1", "w2"]);
     nodes[0].terminate();

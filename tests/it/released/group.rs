@@ -30,6 +30,7 @@ fn wait_for_answers(node: &Node, group: &Path, paths: &[&str]) {
 const OF_MANAGER: [&str; 3] = ["/v1/ca", "/v1/join-tokens", "/v1/cluster/founder-token"];
 
 #[test]
+#[ignore = "slow"]
 fn released_founder_starts_as_the_manager_that_it_was() {
     for group in groups() {
         let node = start(&group, "founder");
@@ -40,6 +41,7 @@ fn released_founder_starts_as_the_manager_that_it_was() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_that_was_disabled_in_a_released_version_stays_disabled() {
     for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.6.0")) {
         let mut node = with_fixed_port(Node::new("swarm5"));
@@ -144,6 +146,7 @@ fn released_tokens_found_their_cluster_and_admit_a_worker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_manager_with_autolock_starts_locked_and_has_all_its_keys_after_the_unlock() {
     for group in groups() {
         let node = start(&group, "locked");

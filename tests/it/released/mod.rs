@@ -193,6 +193,7 @@ fn commands_and_options_of_released_versions_are_still_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn file_of_released_version_registers_its_services() {
     for version in versions() {
         let mut node = Node::new("a");

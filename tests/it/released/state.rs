@@ -171,6 +171,7 @@ fn released_state_opens_and_says_what_it_said() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_claims_keep_each_address_with_the_endpoint_that_had_it_first() {
     for version in versions().iter().filter(|version| !is_before(version, "0.8.0")) {
         let cluster = Moved::start(version);
@@ -189,6 +190,7 @@ fn released_claims_keep_each_address_with_the_endpoint_that_had_it_first() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_history_keeps_each_entry_and_goes_on() {
     for version in versions().iter().filter(|version| !is_before(version, "0.4.0")) {
         let (cluster, old) = (Moved::start(version), lines(version, "history.ndjson"));

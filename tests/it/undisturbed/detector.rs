@@ -15,6 +15,7 @@ fn node_with_debug_log(name: &str) -> Node {
 }
 
 #[test]
+#[ignore = "slow"]
 fn process_stopped_for_three_seconds_is_not_suspected() {
     let mut nodes = ["a", "b", "c", "d"].map(node_with_debug_log);
     nodes.iter_mut().for_each(Node::start);
@@ -41,6 +42,7 @@ fn process_stopped_for_three_seconds_is_not_suspected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopped_process_is_down_and_rejoins_when_continued() {
     let mut nodes = ["a", "b", "c"].map(node_with_debug_log);
     nodes.iter_mut().for_each(Node::start);

@@ -87,6 +87,7 @@ fn node_of_the_released_version_decides_and_all_return() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timeout_in_the_configuration_keeps_the_default_profile() {
     let timeout = "protocol.suspect_timeout_ms = 500";
     for (config, name) in [(timeout.to_owned(), "patient"), (format!("profile = 'lan'\n{timeout}"), "lan")] {

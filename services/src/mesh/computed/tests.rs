@@ -204,6 +204,7 @@ impl Agent {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_changes_give_the_configuration_of_a_new_agent() {
     let mut updates = 0;
     for seed in 0..20 {

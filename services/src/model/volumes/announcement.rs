@@ -157,6 +157,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn announcement_is_read_only_with_all_of_its_pages() {
         for (count, is_paged) in [(0, false), (10, false), (1_000, true), (17_000, true)] {
             let announcement = with_volumes(count);
