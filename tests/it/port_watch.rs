@@ -196,6 +196,22 @@ fn list_of_peers_keeps_a_member_that_does_not_listen_and_other_lists_drop_it() {
 }
 
 #[test]
+fn dead_server_stays_out_when_its_file_gets_a_check() {
+    let node = manager();
+    let mut server = Server::start(&node);
+    write_file(&node, &entry("web", &server, ""));
+    server.wait_until_watched(&node);
+    server.stop();
+    wait_for_state(&node, "web", "unhealthy");
+
+    // This page never answers.
+    let page = Server::start(&node);
+    write_file(&node, &entry("web", &server, &format!("check = 'http://{}/'\ncheck_timeout = '5m'", page.addr)));
+    wait_for_output(&node, &["endpoint", "inspect", "web"], "gossipd.check.timeout");
+    assert_eq!(state(&node, "web"), "unhealthy");
+}
+
+#[test]
 fn server_that_listens_for_ipv6_only_does_not_serve_an_ipv4_address() {
     let node = manager();
     let mut server = Server::registered(&node, "web");

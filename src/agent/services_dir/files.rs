@@ -120,7 +120,8 @@ impl Entry {
             fall: self.check_fall,
             rise: self.check_rise,
         };
-        let is_watched = check.is_none();
+        // Until its new check is stored, an entry is still watched. Otherwise a dead server would return for that moment, and stay.
+        let is_watched = check.as_deref() != Some(NO_CHECK);
         match check.filter(|check| check != NO_CHECK) {
             Some(url) => labels.extend(settings.labels(url)),
             None if settings == CheckSettings::default() && self.check_host.is_none() => {}
