@@ -195,11 +195,12 @@ pub struct State {
     /// Results in a row.
     passes: u32,
     failures: u32,
+    has_passed: bool,
     /// The health is from before a change, so one failure is enough. A silent port then gets this word.
     doubt: Option<Silence>,
     /// Until then the server is expected to start. A pass ends that.
     starting_until: Duration,
-    /// Until then an unhealthy endpoint is checked at least as often as by default.
+    /// Until then an endpoint that is unhealthy, or has no pass yet, is checked at least as often as by default.
     awaited_until: Duration,
     /// Since when the reason in `health` is the stored one.
     reason_since: Option<Duration>,
@@ -216,6 +217,7 @@ impl State {
             rhythm,
             passes: rhythm.rise.saturating_sub(1),
             failures: 0,
+            has_passed: false,
             doubt: None,
             starting_until: Duration::ZERO,
             awaited_until: Duration::ZERO,
@@ -316,6 +318,9 @@ impl State {
             self.expect_start(now);
         } else if source == Source::Port {
             self.doubt = Some(Silence::Lost);
+        } else {
+            // The last process may have ended before the first result of a new check.
+            self.awaited_until = now + STARTING_MAX;
         }
     }
 
@@ -332,6 +337,7 @@ impl State {
         let Err(reason) = result else {
             self.passes = self.passes.saturating_add(1);
             self.failures = 0;
+            self.has_passed = true;
             self.starting_until = Duration::ZERO;
             if self.passes < self.rhythm.rise {
                 return false;
@@ -395,7 +401,7 @@ impl State {
         let interval = self.rhythm.interval.unwrap_or(CHECK_INTERVAL_DEFAULT);
         if is_starting {
             STARTING_INTERVAL
-        } else if self.health.state == EndpointState::Unhealthy && now < self.awaited_until {
+        } else if (self.health.state == EndpointState::Unhealthy || !self.has_passed) && now < self.awaited_until {
             interval.min(CHECK_INTERVAL_DEFAULT)
         } else {
             interval

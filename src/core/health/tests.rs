@@ -21,9 +21,9 @@ url enabled                  # A server that does not start gets the usual inter
   60 fail:b      failed:a   2
   61 fail:b      failed:b   2
 
-url enabled 5 2 3            # Results count in a row, but the first pass is enough.
+url enabled 5 2 3            # Results count in a row, but the first pass is enough. Until then, failures come soon.
    0 restarted   enabled    0
-   0 fail:a      enabled    5
+   0 fail:a      enabled    2
    5 pass        enabled    5
   10 fail:a      enabled    5
   15 fail:a      failed:a   5
