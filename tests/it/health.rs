@@ -119,3 +119,14 @@ fn check_over_tls_takes_any_certificate_and_names_its_site() {
         wait_for_state(&node, "web", "enabled");
     }
 }
+
+#[test]
+fn second_check_command_takes_the_endpoint_over_from_the_first() {
+    let node = manager();
+    let add = |command| node.ctl_command(&["endpoint", "add", "db", "--port", "81", "--check-command", command]);
+    let mut first = Running::start(&mut add("true"));
+    wait_for_state(&node, "db", "enabled");
+    let _second = Running::start(&mut add("exit 0"));
+    assert!(first.0.wait().unwrap().success());
+    assert_eq!(state(&node, "db"), "enabled");
+}

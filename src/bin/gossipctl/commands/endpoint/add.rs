@@ -299,18 +299,20 @@ async fn hold(
             _ = interrupt.recv() => {}
         }
     };
+    let mut is_own = true;
     let status = tokio::select! {
         status = ended => Some(status),
         () = checks => None,
         lost = keep => {
             warn(&lost);
+            is_own = false;
             None
         }
         () = signalled() => None,
     };
     let has_succeeded = matches!(&status, Some(Ok(status)) if status.success());
     // systemd and Ctrl-C send their signal to the command, too, which may end first.
-    if status.is_none() || has_succeeded || timeout(SIGNAL_DELAY, signalled()).await.is_ok() {
+    if is_own && (status.is_none() || has_succeeded || timeout(SIGNAL_DELAY, signalled()).await.is_ok()) {
         // If the daemon does not answer, the command stops all the same.
         let _ =
             client.change_endpoint(&id.get().to_string(), None, EndpointAction::Disable, Some(DISABLE_DEADLINE)).await;
@@ -320,7 +322,9 @@ async fn hold(
         (None, Some(child)) => stop(child).await,
         (None, None) => Ok(ExitStatus::default()),
     };
-    remove(client, id.get()).await;
+    if is_own {
+        remove(client, id.get()).await;
+    }
     let status = status.map_err(|error| Failure::new(Exit::Failed, format!("cannot wait for the command: {error}")))?;
     // As a shell does it.
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
