@@ -42,7 +42,7 @@ fn serving_endpoint_stays_usable_until_its_new_check_has_a_result_and_wait_retur
     };
 
     let (url, statuses) = held_page(&node);
-    add("web", &url, &[]).ok();
+    assert!(add("web", &url, &["--wait=100ms"]).stderr.contains("no result yet"));
     add("new", &url, &[]).ok();
     assert_eq!([state(&node, "web"), state(&node, "new")], ["enabled", "unhealthy"]);
     [200, 200].into_iter().for_each(|status| statuses.send(status).unwrap());

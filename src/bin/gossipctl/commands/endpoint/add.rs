@@ -15,7 +15,7 @@ use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::ExitStatus;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use gossipd_core::health::Rhythm;
@@ -190,7 +190,13 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
     if command.is_empty() && check_command.is_none() {
         let replaced = replaced_ports(&client, network, &spec).await;
         let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
+        let began = Instant::now();
         let EndpointsResponse { endpoints, seen } = client.set_endpoints(network, &request, waiting.wait).await?;
+        if check.is_some() && seen.unconfirmed.is_empty() && waiting.wait.is_some_and(|wait| began.elapsed() >= wait) {
+            warn(&format!(
+                "the new check of {service} may have no result yet, and the endpoint stays in use until it has one"
+            ));
+        }
         if let Some(ports) = replaced {
             warn(&format!(
                 "{service} had {ports} here until now; to have both, add one of them with --task and another name"
