@@ -106,6 +106,11 @@ pub(crate) fn allows(status: &str, packet: Packet<'_>) -> bool {
         if is_v6(to, from) != packet.to.is_ipv6() || !rule_matches(to, packet) {
             continue;
         }
+        // Clients choose their ports, so a rule for one source port is none for them.
+        let is_port = |word: &str| word.starts_with(|first: char| first.is_ascii_digit()) && subnet(word).is_none();
+        if from.split_whitespace().any(is_port) {
+            continue;
+        }
         match action {
             "ALLOW" | "LIMIT" => return true,
             // The rule blocks some sources only. Later rules may allow the others.
@@ -235,6 +240,7 @@ To                         Action      From
             ("10.130.27.207 DENY IN Anywhere\n7946 ALLOW IN Anywhere", false),
             ("7946                       ALLOW IN    fd00::/64", false),
             ("7946                       ALLOW IN    Anywhere   # not fd00::/64 (v6)", true),
+            ("10.130.27.207              ALLOW IN    10.130.0.0/16 53", false),
             ("17946/udp                  ALLOW IN    Anywhere", false),
         ];
         for (rules, expected) in rows {
