@@ -275,8 +275,8 @@ Options:
   --close-docker-tcp  delete rules of ufw that open Docker's ports 2375 and 2376 to all addresses
   --public            accept an interface that holds the default route
   --init ADDRESS      create a cluster, and advertise this address or interface
-  --join HOST         join the cluster of this member
-  --token TOKEN       the join token; or the variable GOSSIPD_JOIN_TOKEN
+  --join HOST         join the cluster of this member; at a terminal, the script asks for the token
+  --token TOKEN       the join token, which other users then see in the process list; or the variable GOSSIPD_JOIN_TOKEN
   --token-file FILE   a file with the join token
   --version X.Y.Z     install this version, or upgrade to it by at most one minor version
   --packages FOLDER   take the packages from a folder or URL with the files of build-packages.sh or of a release on GitHub
@@ -430,12 +430,24 @@ check_addresses() {
   [ -z "$init" ] || matches "$init" "$address" || ! has ip || check_interface "--init takes an IP address or an interface" "${init%%:*}"
 }
 
+# Needs a subshell. A typed token is in neither the process list nor the shell's history.
+ask_for_token() {
+  trap 'stty echo; echo >/dev/tty' EXIT
+  trap 'exit 1' HUP INT TERM
+  stty -echo
+  printf "%s: paste the join token ('gossipctl join-token -q worker' prints it on a manager): " "$program" >/dev/tty
+  read -r typed || true
+  printf %s "$typed"
+}
+
 read_token() {
   # The shell's own error would have the file's name, which may be the token.
   if [ -n "$token_file" ] && ! token=$(cat 2>/dev/null <"$token_file"); then
     fail "cannot read the join token from $token_file: --token-file takes the path of a file, and --token the token"
   fi
-  token=$(printf %s "${token:-${GOSSIPD_JOIN_TOKEN:-}}" | without_spaces)
+  token=${token:-${GOSSIPD_JOIN_TOKEN:-}}
+  if [ -z "$token$token_file" ] && has_person; then token=$(exec </dev/tty; ask_for_token); fi
+  token=$(printf %s "$token" | without_spaces)
   case $token in
     GDTKN-1-*) matches "$token" 'GDTKN-1-[0-9A-Za-z]{50}-[0-9A-Za-z]{25}' || fail "the join token is cut off or mistyped: copy it again" ;;
     GDTKN-*) ;;
@@ -470,6 +482,8 @@ install_packages() {
 
 # A script of the first boot may write to the console, where no person would read a refusal.
 is_attended() { [ -t 1 ] && [ "$(readlink "/proc/$$/fd/1")" != /dev/console ]; }
+# A service that writes to a serial console has no controlling terminal.
+has_person() { is_attended && (: </dev/tty) 2>/dev/null; }
 can_list_ports() { grep -sq -e --list-ports "$firewall_script"; }
 firewall() { sh "$firewall_script" --interface "$interface" ${services:+--overlay} ${public:+"$public"} ${close_docker:+"$close_docker"} "$@"; }
 
@@ -577,9 +591,10 @@ compare_clusters() {
 
 print_join_line() {
   # Empty on a worker.
-  line=$(gossipctl join-token worker 2>/dev/null | sed -n 's/^ *gossipctl join --token \([^ ]*\) \(.*\)/--join \2 --token \1/p')
+  line=$(gossipctl join-token worker 2>/dev/null | sed -n 's/^ *gossipctl join --token //p')
   [ -n "$line" ] || return 0
-  [ -t 1 ] || { say "'gossipctl join-token worker' prints the token for other machines"; return; }
+  # Providers keep the console as a log.
+  has_person || { say "'gossipctl join-token worker' prints the token for other machines"; return; }
   start="curl -fsSL $site/install.sh | sh -s --"
   [ -z "$folder" ] || start="sh $0 --packages $folder"
   ! is_url "$folder" || start="curl -fsSL $folder/install.sh | sh -s -- --packages $folder"
@@ -587,7 +602,9 @@ print_join_line() {
   options="${services:+ --services}${use_context:+ --use-context}${interface:+ --firewall $interface}${public:+ $public}"
   # Not --close-ports: the next machine serves other ports.
   [ "$ports" != --keep-ports ] || options="$options $ports"
-  echo "    $start --version $version$options${close_docker:+ $close_docker} $line"
+  echo "    $start --version $version$options${close_docker:+ $close_docker} --join ${line#* }"
+  say "paste this token when the script asks for it:"
+  echo "    ${line%% *}"
 }
 
 install_all() {

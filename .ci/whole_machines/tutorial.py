@@ -58,7 +58,10 @@ def type_in(machines: list[Machine], typed: list[Command]) -> None:
     token = ""
     for command in typed:
         print(f"== {command.host}: {command.line.splitlines()[0]}", flush=True)
-        line = command.line.replace("GDTKN-1-…", token)
+        line = command.line
+        if "install.sh" in line and "--join" in line:
+            # Without a terminal, the script cannot ask for the token.
+            line = f"export GOSSIPD_JOIN_TOKEN={token}\n{line}"
         machine = next(machine for machine in machines if machine.name == command.host)
         if line == "reboot":
             machine.reboot()

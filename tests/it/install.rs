@@ -198,11 +198,9 @@ fn one_line_creates_a_cluster_and_uninstall_removes_what_it_has_added() {
     let installed = machine.written();
     let second = sandbox.sh(&format!("script -qec 'sh /run/site/install.sh {line}' /dev/null")).ok();
     let token = sandbox.sh("gossipctl join-token -q worker").ok();
-    let join = format!(
-        "--version {VERSION} --services --use-context --firewall eth1 --join 10.130.27.207:7946 --token {}",
-        token.trim()
-    );
+    let join = format!("--version {VERSION} --services --use-context --firewall eth1 --join 10.130.27.207:7946\r\n");
     assert!(second.contains("nothing to change") && second.contains(&join), "{second}");
+    assert!(second.contains(&format!("\n    {}\r\n", token.trim())), "{second}");
     assert!(machine.install("--uninstall --dry-run").ok().contains("would remove gossipd"));
     assert_eq!(machine.written(), installed);
 
@@ -250,6 +248,45 @@ fn machine_without_apt_joins_with_the_tarball_and_prints_no_token() {
         machine.0.path("/var/lib/gossipd/cluster.json").exists()
             && machine.0.path("/etc/gossipd/gossipd.toml").exists()
     );
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn token_is_typed_at_a_terminal_and_reaches_no_argument_and_no_console() {
+    if !can_serve_site() {
+        return;
+    }
+    let machine = Machine::new(false);
+    let manager = manager_beside(&machine.0);
+    let token = manager.token("worker");
+    // Types a line when the question is on the screen. Stdout has all that the terminal shows.
+    let answer = |typed: &str| {
+        machine.0.sh(&format!(
+            ": >/run/screen; {{ timeout 60 sh -c 'until grep -q paste /run/screen; do sleep 0.1; done'; echo {typed}; }} |
+             script -qefc 'curl -fsSL {SITE}/install.sh | sh -s -- --join 10.130.27.1 && stty' /run/screen"
+        ))
+    };
+    let cut = answer(&token[..40]);
+    assert!(cut.code == 1 && cut.stdout.contains("cut off or mistyped"), "{cut:#?}");
+    let joined = answer(&token).ok();
+    assert!(!joined.contains(&token) && !joined.contains("-echo "), "{joined}");
+    assert!(manager.ctl(&["members"]).ok().contains("10.130.27.207:7946"));
+    assert_eq!(machine.0.sh("gossipctl leave").code, 0);
+
+    // A service of the first boot writes to a terminal that is not its controlling terminal.
+    let of_service = |options: &str| {
+        machine.0.sh(&format!("script -qec 'setsid -w sh /run/site/install.sh {options}' /dev/null </dev/null"))
+    };
+    let unasked = of_service("--join 10.130.27.1");
+    assert!(unasked.code == 1 && unasked.stdout.contains("--join needs --token"), "{unasked:#?}");
+    let on_console = "mkdir /run/dev; mount --rbind /dev /run/dev; mount -t tmpfs none /dev; touch /dev/console
+        for name in null urandom tty ptmx pts fd; do ln -s /run/dev/$name /dev/$name; done
+        script -qec 'mount --bind $(tty) /dev/console && sh /run/site/install.sh --init eth1 >/dev/console 2>&1' /dev/null";
+    fs::write(machine.0.path("/run/on-console"), on_console).unwrap();
+    for log in [of_service("--init eth1"), machine.0.sh("unshare --mount sh -e /run/on-console </dev/null")] {
+        let log = log.ok();
+        assert!(log.contains("'gossipctl join-token worker' prints") && !log.contains("GDTKN"), "{log}");
+    }
 }
 
 #[test]

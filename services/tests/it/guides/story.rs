@@ -128,9 +128,8 @@ impl Command {
 
     /// Types a line with `install.sh`. `token`: the join token, which the first such line prints, and the later lines use.
     pub(super) fn install(mut self, terminal: &impl Terminal, token: &mut String) {
-        // The script prints the token at a terminal only.
-        let line = self.line.replace("GDTKN-1-…", token);
-        self.line = format!("script -qec '{line}' /dev/null");
+        // The script prints the token, and asks for it, at a terminal only.
+        self.line = format!("echo {token} | script -qec '{}' /dev/null", self.line);
         let output = self.type_once(terminal);
         if let Some(printed) = output.split_whitespace().find(|word| word.starts_with("GDTKN-1-")) {
             printed.clone_into(token);

@@ -199,7 +199,9 @@ impl Drill<'_> {
 
     fn add_and_replace_machines(&mut self) {
         let token = self.run(1, "gossipctl join-token --quiet worker");
-        self.follow(&recipe("Add a machine").replace("--token GDTKN-1-…", &format!("--token {}", token.trim())));
+        // The recipes are typed without a terminal, so the script cannot ask.
+        let with_token = format!("GOSSIPD_JOIN_TOKEN={} sh packages/install.sh", token.trim());
+        self.follow(&recipe("Add a machine").replace("sh packages/install.sh", &with_token));
 
         let (database, removal) = recipe("Replace a dead machine").split_once("\nFinally").unwrap();
         self.follow(database);
