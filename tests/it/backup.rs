@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
 use crate::harness::{
-    Node, Output, command, http, start_cluster_on_fixed_ports, wait_all_ready, wait_contacts_stored, wait_for,
-    with_fixed_port,
+    Node, Output, command, http, start_cluster, start_cluster_on_fixed_ports, wait_all_ready, wait_contacts_stored,
+    wait_for, with_fixed_port,
 };
 use crate::skip::skip;
 
@@ -118,4 +118,39 @@ fn restored_member_takes_part_again_with_the_endpoints_of_the_backup() {
     });
     add(&nodes[1], "later");
     assert_eq!(tasks(&nodes[0]), ["before", "later"]);
+}
+
+#[test]
+fn backup_of_a_node_that_is_no_manager_does_not_replace_that_of_a_manager() {
+    for has_autolock in [false, true] {
+        let nodes = start_cluster(&["former", "next"]);
+        let back_up = |name: &str| nodes[0].ctl(&["backup", nodes[0].dir().join(name).to_str().unwrap()]);
+        let read = |name: &str| fs::read(nodes[0].dir().join(name)).unwrap();
+        if has_autolock {
+            assert_eq!(nodes[0].ctl(&["update", "--autolock"]).code, 0);
+        }
+        back_up("nightly.tar").ok();
+        back_up("nightly.tar").ok();
+        let of_manager = read("nightly.tar");
+
+        nodes[0].ctl(&["node", "promote", "--wait", "next"]).ok();
+        wait_for("the new manager", || {
+            Some(nodes[1].ctl(&["join-token", "worker"])).filter(|asked| asked.code == 0).ok_or_else(String::new)
+        });
+        assert_eq!(nodes[0].ctl(&["node", "demote", "--wait", "former"]).code, 0);
+        wait_for("the certificate of a worker", || {
+            let role = nodes[0].get("/v1/status").json()["cluster"]["role"].clone();
+            if role == "worker" { Ok(()) } else { Err(role.to_string()) }
+        });
+        back_up("nightly.tar").fails(1, &["this node is no manager", "nightly.tar.partial"]);
+        assert!(read("nightly.tar") == of_manager && !read("nightly.tar.partial").is_empty());
+
+        // Into a new file, and over its own backup.
+        back_up("worker.tar").ok();
+        back_up("worker.tar").ok();
+
+        assert_eq!(nodes[0].ctl(&["leave"]).code, 0);
+        back_up("nightly.tar").fails(1, &["this node is no manager"]);
+        assert!(read("nightly.tar") == of_manager);
+    }
 }
