@@ -17,6 +17,7 @@ use crate::host::resolv_conf::{NameServer, ResolvConf};
 use crate::mesh::device::Device;
 use crate::mesh::flow;
 use crate::model::document::Spec as _;
+use crate::model::public_errors::public_error;
 use crate::model::service::ServiceSpec;
 use crate::model::stored;
 use crate::model::template::{Names, check_text};
@@ -32,6 +33,8 @@ fn hide_any(text: &str) {
     hidden::public_registers(names.iter().map(String::as_str).zip(text.lines()));
     hidden::hide_hashes(&mut [(TASK_LABEL.to_owned(), text.to_owned())].into(), |_| 0);
     hidden::hide_values(&mut serde_json::from_str(text).unwrap_or_default());
+    let (word, error) = text.split_once('\n').unwrap_or((text, text));
+    public_error(error, &[&serde_json::json!({ "TaskTemplate": { "ContainerSpec": { "Args": [word, word] } } })]);
 }
 
 /// Gives the bytes to each parser.

@@ -32,6 +32,7 @@ fn admit_reader(host: &Host) {
 }
 
 /// Services with a password in each field, each updated twice. The engine cannot mount the volume of `share`, and quotes its options.
+/// It cannot find the program of `migrate`, and quotes that.
 fn deploy(swarm: &Swarm<'_>) {
     let config = format!("printf {PASSWORD}-config | {} config create settings -", swarm.command());
     swarm.host.namespace.sh(&config).unwrap();
@@ -44,7 +45,10 @@ fn deploy(swarm: &Swarm<'_>) {
     ));
     swarm.docker(&format!(
         "service create {options} --name share --restart-condition none --mount 'source=share,target=/share,volume-driver=local,\
-         volume-opt=type=cifs,volume-opt=device=//127.0.0.1/{PASSWORD}-device,\"volume-opt=o=username=ann,secret={PASSWORD}-mount\"' small sleep 1000"
+         volume-opt=type=cifs,volume-opt=device=//127.0.0.1/{PASSWORD}-device,\"volume-opt=o=username=ann,secret={PASSWORD}-mount{{{{.Task.Slot}}}}\"' small sleep 1000"
+    ));
+    swarm.docker(&format!(
+        "service create {options} --name migrate --restart-condition none --entrypoint PGPASSWORD={PASSWORD}-program small psql"
     ));
     wait_for_replicas(swarm, "db", "1/1");
     for release in ["second", "third"] {
@@ -124,6 +128,11 @@ fn reader_finds_no_password_and_its_commands_print_what_root_sees() {
         wait_for("the failed mount", || {
             let tasks = run(manager, "", "gossipctl service ps share");
             if tasks.contains("failed") && tasks.contains("(hidden)") { Ok(()) } else { Err(tasks) }
+        });
+
+        wait_for("the missing program", || {
+            let tasks = run(manager, READER, "gossipctl service ps migrate");
+            if tasks.contains("PGPASSWORD=(hidden)") && tasks.contains("not found") { Ok(()) } else { Err(tasks) }
         });
 
         for host in [manager, worker] {

@@ -69,6 +69,7 @@ use crate::model::public_errors::public_error;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::State;
+use crate::model::template::Expanded;
 use crate::planner::plan::{Action, Reason};
 use crate::planner::service::runs_once;
 
@@ -507,7 +508,10 @@ impl Runner {
 
     async fn end_step(&mut self, id: &str, mut event: TaskEvent) {
         if let (Some(error), Some(document)) = (event.error(), self.own.get(id).and_then(|own| own.document.as_ref())) {
-            *error = public_error(error, &document.content);
+            let names = self.own.names(&self.own.access.tables.snapshot(), id, document);
+            let expanded = names.and_then(|names| Expanded::of(&document.content, &names).ok());
+            let expanded = expanded.as_ref().map_or(&document.content, |expanded| &expanded.content);
+            *error = public_error(error, &[&document.content, expanded]);
         }
         match event {
             TaskEvent::Prepared => self.own.set_ready(id),
