@@ -50,6 +50,7 @@ mod history;
 mod hostile;
 mod install;
 mod later_version;
+mod leaving;
 mod lost_services;
 mod lying_member;
 mod maintenance;

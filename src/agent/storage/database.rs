@@ -31,7 +31,7 @@ use redb::backends::FileBackend;
 use redb::{ReadableDatabase as _, ReadableTable as _, Table, TableDefinition, TableHandle as _, WriteTransaction};
 use ring::hmac;
 
-use super::files::{Busy, StateError, open_no_link};
+use super::files::{Busy, StateError, fill_with_zeros, open_no_link};
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 
@@ -166,7 +166,8 @@ impl Database {
         // Taken out, so that an error closes it. Put back after success.
         let opened = match slot.take() {
             Some(database) => Ok(database),
-            None => open_database(&self.path),
+            // The file may be new.
+            None => open_database(&self.path).and_then(|database| prepare(&database).map(|_| database)),
         };
         let done = opened.and_then(|database| work(&database).map(|value| (database, value)));
         match done {
@@ -305,18 +306,29 @@ impl Database {
         })
     }
 
-    /// Deletes all data. For a node that leaves its cluster.
+    /// Deletes all data. For a node that leaves its cluster. The database gets a new file, as free pages keep what they contained.
     ///
     /// # Errors
-    /// [`StateError`]; nothing was changed.
+    /// [`StateError`]; the data may still be on the disk.
     pub(crate) fn clear(&self) -> Result<(), StateError> {
-        self.commit(|transaction| {
-            // Those of a later version, too.
-            for table in transaction.list_tables()?.collect::<Vec<_>>() {
-                transaction.delete_table(table)?;
-            }
-            create_tables(transaction)
-        })
+        let mut database = lock(&self.database);
+        *database = None;
+        let replace = || -> Result<(), redb::Error> {
+            let former = open_no_link(&self.path, OpenOptions::new().write(true))?;
+            // After a crash, a file of zeros or a half-made file would count as damaged. So neither has the name of the database.
+            fs::remove_file(&self.path)?;
+            self.path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())?;
+            fill_with_zeros(former)?;
+
+            let new = self.path.with_extension("new");
+            // A crash may have left one.
+            let _ = fs::remove_file(&new);
+            prepare(&open_database(&new)?)?;
+            Ok(fs::rename(&new, &self.path)?)
+        };
+        let outcome = replace().map_err(|error| failed("replace", &self.path, error));
+        *lock(&self.write_error) = outcome.as_ref().err().map(ToString::to_string);
+        outcome
     }
 
     /// This node's own tables, the attachments first.

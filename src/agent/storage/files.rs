@@ -1,7 +1,7 @@
 //! What all files of the state directory share: how they are opened and locked, how long a write has waited, and the error.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -115,6 +115,13 @@ pub(crate) fn open_no_link(path: &Path, options: &mut OpenOptions) -> io::Result
         }
         _ => error,
     })
+}
+
+/// Overwrites the blocks of a file.
+pub(super) fn fill_with_zeros(mut file: File) -> io::Result<()> {
+    let bytes = file.metadata()?.len();
+    io::copy(&mut io::repeat(0).take(bytes), &mut file)?;
+    file.sync_all()
 }
 
 /// Creates the file if it is missing, and locks it (`flock`) for as long as the returned value lives. Returns `None` if

@@ -50,7 +50,7 @@ use zeroize::Zeroizing;
 
 use super::backup;
 use super::database::Database;
-use super::files::{StateError, lock_file, open_no_link};
+use super::files::{StateError, fill_with_zeros, lock_file, open_no_link};
 use super::listened::Listened;
 use super::outages::Outages;
 use crate::agent::metrics;
@@ -712,7 +712,7 @@ impl StateDir {
         // A leftover has another node id than the next membership.
         let _ = remove(&self.path.join(OUTAGES_FILE));
         let _ = remove(&self.path.join(LISTENED_FILE));
-        // Leftovers do no harm: in another cluster their signatures are not valid.
+        // In another cluster, the signatures of leftovers are not valid.
         if let Err(error) = self.database.clear() {
             tracing::warn!(%error, "spec entries of the former cluster are still on the disk");
         }
@@ -968,12 +968,6 @@ fn overwrite(path: &Path) -> io::Result<()> {
         opened => opened?,
     };
     fill_with_zeros(file)
-}
-
-fn fill_with_zeros(mut file: File) -> io::Result<()> {
-    let bytes = file.metadata()?.len();
-    io::copy(&mut io::repeat(0).take(bytes), &mut file)?;
-    file.sync_all()
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {
