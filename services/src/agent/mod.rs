@@ -151,7 +151,6 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
             }
         }
     };
-    let agents = docker_api::agents::serve(socket, api.clone());
     let exchange = blobs::exchange::run(client.clone(), tables.clone(), blobs.clone());
     let (served, readonly) = (serve(args.docker_api.clone(), false), serve(args.docker_api_readonly.clone(), true));
     let pools = [args.default_addr_pool, args.vip_pool];
@@ -184,10 +183,11 @@ async fn run_parts(socket: &Path, args: AgentArgs) -> Result<()> {
         never = slots::report(&client, &tables) => never,
         never = api.blobs.keep_sealed(&client) => never,
         never = blobs::keepers::watch(client.clone(), tables.clone(), api.blobs.clone()) => never,
+        never = blobs::leaving::confirm(&client, &tables, &api.blobs, &api.local) => never,
         done = exchange => done,
         done = served => done,
         done = readonly => done,
-        done = agents => done,
+        done = docker_api::agents::serve(socket, api.clone()) => done,
         done = tasks => done,
     }
 }

@@ -24,16 +24,16 @@ use crate::model::problem::Problem;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDOVER_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for an agent to say what it has.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Hashes in one question, at most.
-const ASKED_MAX: usize = 1_000;
+pub(super) const ASKED_MAX: usize = 1_000;
 /// How long a manager lacks blobs until that is a finding. They arrive within a second otherwise.
 const GRACE: Duration = Duration::from_secs(5);
 /// Interval of looking while a manager lacks blobs, and otherwise without a change.
 const INTERVAL: Duration = Duration::from_secs(2);
 const CALM_INTERVAL: Duration = Duration::from_secs(60);
 /// Characters of a list of names in a report.
-const NAMES_CHARS_MAX: usize = 300;
+pub(super) const NAMES_CHARS_MAX: usize = 300;
 
 const LOST_REMEDY: &str = "restore the data from a backup (see the manual, operations.md); or promote a node that still runs a task with it; otherwise give the services new secrets or configs ('docker service update', for a login with --with-registry-auth); then remove the lost secrets or configs ('docker secret rm', 'docker config rm')";
 const LACKING_REMEDY: &str = "every manager needs a running services agent and Docker Engine, and room on the disk of the agent's state directory: the data then arrives by itself";

@@ -83,10 +83,21 @@ impl KeyFile {
     fn write(&self, key: &[u8]) -> Result<()> {
         let (name, content) = self.stored_form(key)?;
         write_file(&self.dir.join(name), &content)?;
-        let other = self.dir.join(if name == OPEN { SEALED } else { OPEN });
-        let Some(mut file) = if_found(OpenOptions::new().write(true).open(&other))? else { return Ok(()) };
+        self.shred(if name == OPEN { SEALED } else { OPEN })
+    }
+
+    /// Deletes the key in all its forms.
+    pub(super) fn delete(&self) -> Result<()> {
+        if_found(fs::remove_dir_all(self.dir.join(FORMER)))?;
+        self.shred(SEALED)?;
+        self.shred(OPEN)
+    }
+
+    fn shred(&self, name: &str) -> Result<()> {
+        let path = self.dir.join(name);
+        let Some(mut file) = if_found(OpenOptions::new().write(true).open(&path))? else { return Ok(()) };
         // In this order: after a crash, a file of zeros would count as the key.
-        fs::remove_file(&other)?;
+        fs::remove_file(&path)?;
         fs::File::open(&self.dir)?.sync_all()?;
         file.write_all(&[0; crypto::KEY_BYTES])?;
         Ok(file.sync_all()?)

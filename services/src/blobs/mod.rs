@@ -13,6 +13,7 @@ pub(crate) mod backup;
 pub(crate) mod exchange;
 pub(crate) mod keepers;
 mod key;
+pub(crate) mod leaving;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -157,6 +158,8 @@ pub(crate) struct Blobs {
     /// Blobs whose files were found to be damaged.
     damaged: Arc<Mutex<BTreeSet<String>>>,
     new_damage: Arc<tokio::sync::Notify>,
+    /// While this node is [`leaving`]: its blobs that no manager has confirmed yet.
+    unconfirmed: Arc<Mutex<BTreeSet<String>>>,
     /// Tells that a blob has arrived.
     arrivals: Arc<watch::Sender<()>>,
 }
@@ -182,6 +185,7 @@ impl Blobs {
             unnamed: Arc::default(),
             damaged: Arc::default(),
             new_damage: Arc::default(),
+            unconfirmed: Arc::default(),
             arrivals,
         }
     }
@@ -333,14 +337,18 @@ impl Blobs {
         arrived.await.ok().ok_or_else(|| NotArrived(what.to_owned()).into())
     }
 
+    /// The files of all blobs, with their hashes.
+    fn files(&self) -> Vec<(String, PathBuf)> {
+        let places = [self.disk.join("configs"), self.disk.join("secrets"), self.memory.clone()];
+        let files = places.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
+        files.filter_map(|file| Some((file.file_name().to_str()?.to_owned(), file.path()))).collect()
+    }
+
     /// Deletes the blobs that no document has named for a while. `is_wanted`: whether this node has to have a blob.
     pub(crate) fn forget(&self, is_wanted: impl Fn(&str) -> bool) {
-        let places = [self.disk.join("configs"), self.disk.join("secrets"), self.memory.clone()];
+        let mut files = self.files();
         // A locked manager may not know yet that it is a manager.
-        let places = places.iter().filter(|dir| !self.is_locked() || **dir != self.disk.join("secrets"));
-        let files = places.filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
-        let files: Vec<_> =
-            files.filter_map(|file| Some((file.file_name().to_str()?.to_owned(), file.path()))).collect();
+        files.retain(|(hash, path)| !self.is_locked() || *path != self.secret_path(hash));
         self.damaged().retain(|hash| files.iter().any(|(name, _)| name == hash));
         let mut unnamed = self.unnamed();
         unnamed.retain(|hash, _| !is_wanted(hash) && files.iter().any(|(name, _)| name == hash));

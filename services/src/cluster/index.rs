@@ -8,7 +8,7 @@ use gossipd::api::watch::Values;
 use gossipd::client::{NetworkTable, Update};
 use gossipd::record::NodeId;
 use gossipd::record::network::{EndpointId, EndpointState, NetworkId};
-use gossipd_core::reserved::{CONTAINER_LABEL, GATEWAY, NEEDS, WORKER};
+use gossipd_core::reserved::{CONTAINER_LABEL, GATEWAY, LEAVING, NEEDS, WORKER};
 
 use super::stamps::{Recent, Stamp};
 use crate::model::net::PublishedPort;
@@ -22,7 +22,7 @@ pub(super) const fn key(endpoint: &Endpoint) -> Key {
 /// Endpoints that a reader needs together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Group {
-    /// The endpoints with the task [`GATEWAY`], [`WORKER`] or [`NEEDS`].
+    /// The endpoints with the task [`GATEWAY`], [`WORKER`], [`NEEDS`] or [`LEAVING`].
     Named(&'static str),
     /// The containers that users have started.
     Attached,
@@ -35,7 +35,7 @@ pub(crate) enum Group {
 
 fn groups_of(endpoint: &Endpoint) -> Vec<Group> {
     let mut groups = vec![Group::Node(endpoint.node)];
-    let name = [GATEWAY, WORKER, NEEDS].into_iter().find(|name| endpoint.task.as_deref() == Some(name));
+    let name = [GATEWAY, WORKER, NEEDS, LEAVING].into_iter().find(|name| endpoint.task.as_deref() == Some(name));
     groups.extend(name.map(Group::Named));
     if endpoint.labels.contains_key(CONTAINER_LABEL) {
         groups.push(Group::Attached);

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use gossipd::api::{EndpointsRequest, ServicesStatus, TWO_WAY_MARK, VolumesStatus};
 use gossipd::record::Role;
 use gossipd_core::reserved::{AgentRequest, Kept, Offer, Verdict};
@@ -22,7 +22,7 @@ use super::api::Api;
 use super::logs;
 use super::sockets::{accept, bind};
 use crate::blobs::exchange::{self, Arriving};
-use crate::blobs::{backup, inventory, keepers, names};
+use crate::blobs::{backup, inventory, keepers, leaving, names};
 use crate::host::link::Link;
 use crate::model::protocol::{self, NETWORK, SOCKETS_DIR, TwoWayCall, socket_path};
 use crate::moves;
@@ -75,6 +75,10 @@ pub(crate) async fn serve(gossipd: &Path, api: Api) -> Result<()> {
 
 /// This node is about to leave. Returns when all nodes know that its tasks have ended, or when gossipd closes the connection.
 async fn end_tasks(mut stream: BufReader<UnixStream>, api: &Api) -> Result<()> {
+    // The tasks have to end all the same.
+    if let Err(error) = leaving::publish(&api.client, None).await {
+        tracing::warn!("the secrets and configs of this node will stay: {error:#}");
+    }
     loop {
         let has_tasks = {
             api.local.set_leaving(Instant::now() + LEAVE_TIME);
@@ -111,6 +115,16 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
     };
     match request {
         AgentRequest::Leave(_) => end_tasks(stream, &api).await,
+        AgentRequest::Erase(()) => {
+            api.local.set_leaving(Instant::now() + leaving::WAIT + LEAVE_TIME);
+            let erased = leaving::erase(&api.client, &api.tables.snapshot(), &api.blobs).await;
+            api.local.set_leaving(Instant::now() + LEAVE_TIME);
+            write_verdict(&mut stream, erased).await
+        }
+        AgentRequest::Held(hashes) => {
+            api.blobs.note_held(&hashes);
+            Ok(())
+        }
         AgentRequest::Ping(_) => Ok(()),
         AgentRequest::Services(()) => {
             let volumes = VolumesStatus { volume_troubles: api.local.volume_troubles.borrow().clone() };
@@ -133,6 +147,10 @@ async fn answer(mut stream: BufReader<UnixStream>, api: Api, arriving: &Mutex<Ar
         AgentRequest::Restore(bytes) => {
             let restored = timeout(ARCHIVE_TIMEOUT, restore(&mut stream, api, bytes)).await?;
             write_verdict(&mut stream, restored).await
+        }
+        // The blob may have just been erased.
+        AgentRequest::Piece(_) if api.local.is_leaving() => {
+            exchange::answer(&mut stream, Err(anyhow!("the node is leaving its cluster"))).await
         }
         AgentRequest::Piece(piece) => {
             let is_manager = api.tables.snapshot().own().and_then(|own| own.role) == Some(Role::Manager);

@@ -260,6 +260,59 @@ fn secrets_and_registers_outlive_a_lost_disk_and_changes_of_managers() {
     });
 }
 
+/// The files of blobs and keys on the disk of a host.
+fn stored_data(host: &Host) -> usize {
+    let state = host.dir.join("services-state");
+    let blobs = ["secrets", "configs"].map(|name| fs::read_dir(state.join(name)).map_or(0, Iterator::count));
+    blobs.iter().sum::<usize>() + usize::from(state.join("key").exists())
+}
+
+#[test]
+fn node_that_leaves_deletes_the_data_that_a_manager_holds_and_names_the_rest() {
+    on_three_hosts(|cluster, _, swarm| {
+        let [first, second, worker] = [0, 1, 2].map(|number| &cluster.hosts[number]);
+        cluster.hosts.iter().for_each(wait_for_agent);
+        create_data(&swarm[0]);
+        let all = stored_data(first);
+        let wait_for_data = |host: &Host, count: usize| {
+            wait_for(
+                "the data",
+                || if stored_data(host) == count { Ok(()) } else { Err(stored_data(host).to_string()) },
+            );
+        };
+        let join = |host: &Host, role: &str, count: usize| {
+            host.ctl(&format!("join --token {} 10.130.0.1", first.ctl(&format!("join-token -q {role}")).trim()));
+            wait_for_agent(host);
+            wait_for_data(host, count);
+        };
+        let leave = |host: &Host, options: &str| {
+            let (has_succeeded, printed) = run(host, &gossipctl(host, &format!("leave {options}")));
+            assert!(has_succeeded, "{printed}");
+            Vec::from_iter(printed.split_whitespace()).join(" ")
+        };
+        first.ctl("node promote swarm2");
+        wait_for_data(second, all);
+        wait_for_data(worker, 2);
+
+        for options in ["--force", "--rejoin"] {
+            assert!(leave(second, options).contains("secrets and large configs stay"));
+            assert_eq!(stored_data(second), all);
+            join(second, "manager", all);
+        }
+        for host in [worker, second] {
+            assert!(!leave(host, "").contains("configs stay"));
+            assert_eq!(stored_data(host), 0);
+        }
+        join(second, "manager", all);
+        join(worker, "worker", 2);
+        assert_eq!([back_up(first, "first.tar"), back_up(second, "second.tar")], [None, None]);
+
+        swarm[..2].iter_mut().for_each(|manager| manager.agent = None);
+        assert!(leave(worker, "").contains("has confirmed that it has config former, config large"));
+        assert_eq!(stored_data(worker), 2);
+    });
+}
+
 #[test]
 fn restored_manager_starts_no_task_of_a_service_that_was_removed_after_its_backup() {
     on_three_hosts(|cluster, engines, swarm| {

@@ -826,6 +826,10 @@ impl Daemon {
             () = calls::before_leave(&membership.core) => {}
             () = self.stopping() => {}
         }
+        tokio::select! {
+            kept = services_data::erase(&membership, stay_out && !force) => outcome.data_kept = kept,
+            () = self.stopping() => {}
+        }
         outcome.acknowledged = announce(&membership, Command::Leave, LEAVE_DEADLINE).await;
         membership.stop(CloseReason::Left).await;
         self.set_membership(None);
@@ -834,7 +838,12 @@ impl Daemon {
                 "this node has left, but a restart would bring it back into the cluster: {error}"
             ))
         })?;
-        tracing::info!(acknowledged = outcome.acknowledged, stay_out, "left the cluster");
+        tracing::info!(
+            acknowledged = outcome.acknowledged,
+            stay_out,
+            data_kept = outcome.data_kept,
+            "left the cluster"
+        );
         outcome.joins_again = self.settings.join_token.is_some() && !stay_out;
         Ok(outcome)
     }

@@ -1,5 +1,5 @@
 //! The data that only the services agents of managers have: secrets, logins at registries, and large configs. The daemon asks an agent
-//! where it would lose them otherwise: for a backup, after a restore, and before a manager goes.
+//! where it would lose them otherwise: for a backup, after a restore, and before a manager goes. A node that leaves has its agent delete them.
 //!
 //! It sends an [`AgentRequest`] to the program behind the endpoint [`WORKER`], and does not look into the data.
 
@@ -10,7 +10,7 @@ use gossipd_client::api::{Member, Problem, ProblemKind};
 use gossipd_core::node::Node;
 use gossipd_core::record::spec::SpecValue;
 use gossipd_core::record::{NodeId, Role, Status};
-use gossipd_core::reserved::{AgentRequest, CONFIGS, Offer, ReportKind, SECRETS, Verdict, WORKER};
+use gossipd_core::reserved::{AgentRequest, CONFIGS, LEAVING, Offer, ReportKind, SECRETS, Verdict, WORKER};
 use gossipd_core::wire::program_call::ProgramCall;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader, Take, copy};
@@ -51,7 +51,9 @@ pub(in crate::agent) struct Part {
 }
 
 pub(super) fn request(request: &AgentRequest) -> ProgramCall {
-    ProgramCall { task: WORKER.to_owned(), request: serde_json::to_string(request).unwrap_or_default() + "\n" }
+    // An agent withdraws its usual endpoint when its node begins to leave.
+    let task = if *request == AgentRequest::Erase(()) { LEAVING } else { WORKER };
+    ProgramCall { task: task.to_owned(), request: serde_json::to_string(request).unwrap_or_default() + "\n" }
 }
 
 /// Reads the first line of an answer that is not empty.
@@ -223,6 +225,24 @@ pub(in crate::agent) async fn check_handover<'a>(
     ))
 }
 
+/// Has the agent of this node delete its data, if `may_erase`. Returns what stays and why, in words.
+pub(in crate::agent) async fn erase(membership: &Membership, may_erase: bool) -> Option<String> {
+    let members = membership.members().await.ok()?.members;
+    let own = members.iter().find(|member| member.is_self && member.services_agent.is_some())?;
+    let has_data = membership.core.query(secrets).await.ok()?.is_some();
+    let why = if may_erase {
+        match ask::<Verdict>(membership, own, &AgentRequest::Erase(())).await {
+            Ok((Verdict { refusal }, _)) => refusal?,
+            Err(Silence) => has_data.then(|| "the services agent does not answer".to_owned())?,
+        }
+    } else {
+        has_data.then(|| "after a forced leave, or before a new join, they may be the last copy".to_owned())?
+    };
+    Some(format!(
+        "secrets and large configs stay on this machine: {why}; a running services agent deletes them after an hour; to do that now, delete 'secrets', 'configs' and 'key' in its state directory, /var/lib/gossipd-services"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,6 +252,8 @@ mod tests {
         for (asked, name) in [
             (AgentRequest::Backup(()), "request backup"),
             (AgentRequest::Services(()), "request services"),
+            (AgentRequest::Erase(()), "request erase"),
+            (AgentRequest::Held(vec!["ab".to_owned(), "cd".to_owned()]), "request held"),
             (AgentRequest::Restore(10_240), "request restore"),
             (AgentRequest::Handover("bj8muio9ov1wkkxg7ts1lqozc".parse().unwrap()), "request handover"),
         ] {

@@ -561,7 +561,7 @@ pub struct LeaveRequest {
 }
 
 /// Response of `POST /v1/cluster/leave`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct LeaveResponse {
@@ -573,6 +573,9 @@ pub struct LeaveResponse {
     /// True if a token is configured with which this machine joins again at the next start of gossipd.
     #[serde(default)]
     pub joins_again: bool,
+    /// Why secrets or large configs of services stay on this machine, in words. `null` if none do.
+    #[serde(default)]
+    pub data_kept: Option<String>,
 }
 
 /// Response of `GET /v1/join-tokens/{role}`: a join token.

@@ -23,6 +23,10 @@ pub enum AgentRequest {
     Piece(Piece),
     /// Stop all tasks: the node is about to leave its cluster. The agent closes the connection when they have ended. The value is `true`.
     Leave(bool),
+    /// The node leaves for good: delete the blobs that a manager [holds](Self::Held). Answer: a [`Verdict`], which names those that stay.
+    Erase(()),
+    /// The calling manager is not leaving, and keeps the blobs with these hashes. It goes to nodes with the endpoint [`LEAVING`](super::LEAVING).
+    Held(Vec<String>),
     /// Close the connection, to show that the agent does not hang. The value is `true`.
     Ping(bool),
     /// Which overlay networks do the containers of users need, also stopped containers? Answer: a list of their ids.

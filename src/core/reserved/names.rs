@@ -159,6 +159,8 @@ names! {
     GATEWAY = "gateway", Task, Agent, 1;
     /// The endpoint of a node that lacks the data of secrets or configs.
     NEEDS = "needs", Task, Agent, 2;
+    /// The endpoint of a node that leaves, and waits for a manager to confirm that it has the data of secrets and configs.
+    LEAVING = "gossipd-leaving", Task, Agent, 12;
     /// Beginning of the endpoints with the volumes of a machine. The number of a page follows.
     VOLUMES_TASK_PREFIX = "volumes.", Task, Agent, 4;
     /// Beginning of the task of an endpoint that `gossipctl answer` offers. Daemons log each call of such a task.

@@ -50,6 +50,7 @@ pub(crate) async fn run(socket: &Path, args: &LeaveArgs) -> Result<Outcome, Fail
         format!("this node was not active: to join again without taking work, add '--availability {availability}' to 'gossipctl join'")
     }));
     outcome.warnings.extend(answer.has_held_ca_key.then(|| ca::key_copy_warning("this machine")));
+    outcome.warnings.extend(answer.data_kept);
     if answer.joins_again {
         outcome.out.push_str("It joins again at the next start of gossipd.\n");
     }
