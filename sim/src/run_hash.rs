@@ -183,6 +183,8 @@ impl RunHash {
             tcp_only,
             is_unreached,
             is_cut_off,
+            // It follows from the spec entries.
+            is_admitted: _,
             spec: decided,
         } = member;
         self.bytes(swim.identity.id.as_bytes());

@@ -174,6 +174,8 @@ pub(super) fn api_member(member: node::Member, me: NodeId, health: &node::Health
         tcp_only,
         is_unreached,
         is_cut_off,
+        // The role shows it.
+        is_admitted: _,
         spec: decided,
     } = member;
     let is_self = swim.identity.id == me;

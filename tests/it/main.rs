@@ -13,6 +13,7 @@
 )]
 
 mod addresses;
+mod admissions;
 mod api;
 mod ask;
 mod autolock;

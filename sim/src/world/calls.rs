@@ -43,6 +43,7 @@ impl World {
             CallKind::JoinAgain => self.join_again(host),
             CallKind::RenewCertificate => self.renew_key(host),
             CallKind::RotateCa => self.rotate_ca(host),
+            CallKind::AdmitNext => self.admit_next_through(host),
             CallKind::Backup => self.back_up(host),
         }
     }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use gossipd::driver::{OwnCertificates, Rotation, RotationStep, phase_change, rotates_with_demotion};
+use gossipd::driver::{OwnCertificates, Rotation, RotationStep, end_of_rolls, phase_change, rotates_with_demotion};
 use gossipd::node::{Authorities, CaChange, Command, Node, SpecChange};
 use gossipd::record::Role;
 use gossipd::record::spec::{CaPhase, CaStep, SpecEntry, SpecValue, Subject};
@@ -68,10 +68,12 @@ impl World {
 
     /// A new node gets the CAs of a running manager, and a new manager their keys.
     pub(super) fn issue_first_certificate(&mut self, host: HostId) {
-        let Some(manager) = self.running().find(|other| self.host(*other).is_manager()) else { return };
-        let issuer = &self.host(manager).trust;
-        let (trusted, in_use, ca_keys) = (issuer.trusted.clone(), issuer.in_use, issuer.trusted_keys());
-        self.host_mut(host).trust = Trust { trusted, in_use, ca_keys, ..Trust::default() };
+        let manager = self.choose_issuer(host);
+        if let Some(issuer) = manager.map(|manager| &self.host(manager).trust) {
+            let (trusted, in_use, ca_keys) = (issuer.trusted.clone(), issuer.in_use, issuer.trusted_keys());
+            self.host_mut(host).trust = Trust { trusted, in_use, ca_keys, ..Trust::default() };
+        }
+        self.note_new_node(host, manager);
     }
 
     /// `issuer` has renewed the certificate of `host`. A manager gets its keys with that certificate.
@@ -105,17 +107,21 @@ impl World {
     /// An operator begins a rotation, unless this manager knows of a rotation that is under way.
     pub(super) fn rotate_ca(&mut self, host: HostId) {
         if self.host(host).is_manager() && self.node(host).is_some_and(|node| node.authorities().change.is_none()) {
-            let first = self.new_ca(host);
+            let first = self.new_ca(host, None);
             // The operator is told of a refusal.
             let _ = self.change_specs(host, vec![first], false);
         }
     }
 
     /// Creates a CA whose key only `host` has. Returns the first step of the rotation to it.
-    fn new_ca(&mut self, host: HostId) -> SpecChange {
+    fn new_ca(&mut self, host: HostId, former: Option<&SpecChange>) -> SpecChange {
         let ca = self.cluster.add_ca();
         self.host_mut(host).trust.ca_keys.insert(ca);
-        phase_change(self.cluster.ca_numbered(ca).certificate().to_vec(), CaPhase::Trust, None)
+        let deadline_ms = self.begin_roll(host, ca, former.map(|change| (change.subject, &change.value)));
+        SpecChange {
+            deadline_ms,
+            ..phase_change(self.cluster.ca_numbered(ca).certificate().to_vec(), CaPhase::Trust, None)
+        }
     }
 
     /// Whether the daemon on `host` rotates the CA with a value of this subject.
@@ -129,8 +135,8 @@ impl World {
 
     /// The step that the daemon on `host` adds to these changes. Only in a hunt do daemons follow a rotation.
     pub(super) fn rotation_with(&mut self, host: HostId, changes: &[SpecChange]) -> Option<SpecChange> {
-        let is_needed = changes.iter().any(|change| self.takes_rights_of_manager(host, change.subject, &change.value));
-        (is_needed && self.promises.are_judged() && !self.host(host).is_paused()).then(|| self.new_ca(host))
+        let former = changes.iter().find(|change| self.takes_rights_of_manager(host, change.subject, &change.value))?;
+        (self.promises.are_judged() && !self.host(host).is_paused()).then(|| self.new_ca(host, Some(former)))
     }
 
     /// The node on `host` has signed these entries, which are not in force yet.
@@ -145,7 +151,9 @@ impl World {
 
     /// Each daemon follows the present step.
     pub(crate) fn follow_ca_rotation(&mut self) {
+        self.admit_named_nodes();
         for host in self.hosts() {
+            self.sign_admissions(host);
             let node = self.node(host).filter(|_| self.cluster.has_several_cas() && !self.host(host).is_paused());
             let Some(Authorities { trusted, change }) = node.map(Node::authorities) else { continue };
             let trusted: Vec<_> = trusted.iter().filter_map(|ca| self.cluster.number_of(ca)).collect();
@@ -162,6 +170,7 @@ impl World {
             }
             self.sync_keys(host);
         }
+        self.judge_strangers();
     }
 
     fn take_rotation_steps(&mut self, host: HostId, change: &CaChange, ca: usize) {
@@ -185,7 +194,11 @@ impl World {
                 Some(RotationStep::Begin(_)) if self.has_unconfirmed_step(host) => false,
                 Some(RotationStep::Begin(next)) => {
                     self.judge_ca_step(host, ca, next);
-                    self.change_specs(host, vec![phase_change(certificate.clone(), next, None)], false).is_ok()
+                    let mut changes = vec![phase_change(certificate.clone(), next, None)];
+                    changes.extend(
+                        self.node(host).filter(|_| next == CaPhase::Only).map(end_of_rolls).unwrap_or_default(),
+                    );
+                    self.change_specs(host, changes, false).is_ok()
                 }
             };
             if !has_succeeded || !self.is_running(host) {
@@ -273,5 +286,6 @@ impl World {
             && !self.host(issuer).is_paused()
             && self.net.is_open(host, issuer, false)
             && self.trust_each_other(host, issuer)
+            && self.node(issuer).is_some_and(|node| node.may_get_keys(self.node_id(host)))
     }
 }

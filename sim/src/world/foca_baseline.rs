@@ -445,6 +445,7 @@ fn member(identity: gossipd::node::Identity, incarnation: u16, status: Status, s
         tcp_only: false,
         is_unreached: false,
         is_cut_off: false,
+        is_admitted: true,
         spec: std::sync::Arc::default(),
     }
 }

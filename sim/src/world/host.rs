@@ -1071,8 +1071,8 @@ pub(crate) fn node_meta(name: &str, role: Role, addr: SocketAddr, now: Now) -> N
         role,
         availability: Availability::Active,
         data_path_addr: addr.ip(),
-        // The last version with a feature that the core asks for: a release alone changes no run.
-        agent_version: "0.8.0".to_owned(),
+        // It has each feature that the core asks for: a release alone changes no run.
+        agent_version: "1.0.0".to_owned(),
         os: "linux".to_owned(),
         arch: "x86_64".to_owned(),
         joined_at_ms: now.unix_ms,

@@ -208,6 +208,7 @@ impl World {
         self.note_start_of_tables(host, &node);
         let view = self.first_view(host, &node);
         self.hosts.run_node(host, node);
+        self.start_witness(host);
         self.open_stream(host);
         self.follow_start(host, view);
         self.judge_start(host);

@@ -30,6 +30,7 @@
 //!
 //! Which faults happen when is decided by `scenario::plan` and `run`.
 
+mod admissions;
 mod aims;
 mod backups;
 mod boots;
@@ -161,6 +162,7 @@ pub struct World {
     connections: Connections,
     watchers: Watchers,
     aims: Aims,
+    admissions: admissions::Admissions,
     oracle: Oracle,
     promises: Promises,
     reached: Reached,
@@ -188,6 +190,7 @@ impl World {
             connections: Connections::default(),
             watchers: Watchers::default(),
             aims: Aims::default(),
+            admissions: admissions::Admissions::default(),
             oracle: Oracle::default(),
             promises: Promises::default(),
             reached: Reached::default(),

@@ -10,7 +10,7 @@ use gossipd::driver::StoreError;
 use gossipd::node::{Command, SpecChange};
 use gossipd::record::spec::{SpecEntry, SpecField, SpecKey, Subject};
 use gossipd::record::{NodeId, Role, Status};
-use gossipd::wire::certificate::Certified;
+use gossipd::wire::certificate::{Certified, Credential};
 use gossipd::wire::signed_spec::{SignedSpec, SpecVersion, slot_hash};
 
 use super::World;
@@ -72,13 +72,29 @@ impl World {
         changes: Vec<SpecChange>,
         waits: bool,
     ) -> Result<Vec<Arc<SpecEntry>>, String> {
+        self.change_specs_as(host, None, changes, waits)
+    }
+
+    /// The same with another certificate than the one in use.
+    pub(super) fn change_specs_as(
+        &mut self,
+        host: HostId,
+        credential: Option<Credential>,
+        changes: Vec<SpecChange>,
+        waits: bool,
+    ) -> Result<Vec<Arc<SpecEntry>>, String> {
         if self.host(host).is_paused() {
             self.log(host, || "stands still, and cannot take the change".to_owned());
             return Err("the process is stopped".to_owned());
         }
         self.end_rest();
-        let answer =
-            self.with_node(host, |node, now| Some(node.gossipd_mut()?.handle_spec_changes(now, changes.clone())));
+        let answer = self.with_node(host, |node, now| {
+            let node = node.gossipd_mut()?;
+            Some(match credential {
+                Some(credential) => node.handle_spec_changes_as(now, credential, changes.clone()),
+                None => node.handle_spec_changes(now, changes.clone()),
+            })
+        });
         let answer = answer.flatten().ok_or("no gossipd node runs on this host")?;
         self.judge_signing(host, &changes, &answer);
         let signed = answer.map_err(|error| {

@@ -65,6 +65,8 @@ states! {
     RestoredValue "restored_value": "a node is restored with a value that was deleted since its backup",
     ManagerDemoted "manager_demoted": "a manager demotes or removes another manager",
     DemotionRotates "demotion_rotates": "a CA rotation begins with that change",
+    Stranger "stranger": "a node joins through a manager that has not heard of its removal",
+    OperatorAdmits "operator_admits": "an operator admits a node for which no remaining manager has signed",
     CaKeyMissing "ca_key_missing": "a manager follows a rotation without the key of the new CA",
     CaRotated "ca_rotated": "a CA rotation ends",
     SpecWait "spec_wait": "a `--wait` for a spec entry returns",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gossipd::driver::Rotation;
+use gossipd::driver::{Rotation, Witness};
 use gossipd::record::Role;
 use gossipd::record::spec::Hlc;
 
@@ -19,6 +19,8 @@ pub(super) struct Trust {
     pub(super) key: u8,
     /// What its present process remembers of a rotation.
     pub(super) rotation: Rotation,
+    /// The nodes that its present process can sign for.
+    pub(super) witness: Witness,
 }
 
 /// The certificate that a host will use next.
@@ -38,6 +40,7 @@ impl Default for Trust {
             ca_keys: BTreeSet::from([0]),
             key: 0,
             rotation: Rotation::default(),
+            witness: Witness::default(),
         }
     }
 }

@@ -64,8 +64,7 @@ fn simulator_or_driver_calls_each_input_method_of_a_node() {
     let callers = sources("sim/src/world") + &sources("src/core/driver");
     let methods = NODE.split("pub fn handle_").skip(1).map(|rest| rest.split('(').next().unwrap());
     let unused: Vec<_> = methods.filter(|name| !callers.contains(&format!(".handle_{name}("))).collect();
-    // Only `init --force-new-cluster` signs under a CA that no node trusts yet, and it does so alone.
-    assert_eq!(unused, ["spec_changes_as"]);
+    assert_eq!(unused, [""; 0]);
 }
 
 #[test]

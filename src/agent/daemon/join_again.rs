@@ -1,7 +1,8 @@
 //! `join` on a member brings it back into its cluster. The node keeps its id, addresses, attachments and endpoints.
 //!
 //! Usually the node only has to learn where a member is: all machines may have got new addresses. With a join token, a
-//! manager also admits it again if its certificate has expired, or if the cluster's CA was replaced without it.
+//! manager also admits it again if its certificate has expired, if the cluster's CA was replaced without it, or if it has joined
+//! through a manager that was removed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -92,8 +93,11 @@ impl Daemon {
         let is_expired = unix_ms(SystemTime::now()) >= stored.certificate_expires_at_ms;
         let is_known =
             |token: &Token| stored.trusted.iter().any(|anchor| ca_digest(&anchor.certificate) == token.ca_digest);
+        let is_admitted = membership.core.query(|node| node.is_admitted(node.identity().id)).await?;
+        // A node that the rotation has not waited for may have followed its steps all the same.
+        let has_trusted_ca = stored.trusted.iter().any(|anchor| anchor.certificate == stored.ca_certificate);
         match token {
-            Some(token) if is_expired || !is_known(&token) => {
+            Some(token) if is_expired || !is_admitted || !has_trusted_ca || !is_known(&token) => {
                 let joined = self.ask_to_return(membership, token, found).await;
                 self.finish_return(membership, joined.map_err(|error| join_problem(error, failures))?).await
             }

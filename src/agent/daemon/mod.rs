@@ -28,7 +28,7 @@ use gossipd_client::api::{
     ProblemCause, ProblemKind,
 };
 use gossipd_core::ca::{CERT_EXPIRY_DEFAULT, CERT_EXPIRY_MAX, CERT_EXPIRY_MIN, CaError, random};
-use gossipd_core::driver::{Boot, Company, Driver, Machine, OwnEndpoint};
+use gossipd_core::driver::{Boot, Company, Driver, Machine, OwnEndpoint, Witness};
 use gossipd_core::node::{Command, KnownMember, LoadedSpec, Node, Now, Start, StoredTable, Write};
 use gossipd_core::record::network::{HOST_NETWORK, NetworkId};
 use gossipd_core::record::spec::{Hlc, SpecEntry};
@@ -696,6 +696,7 @@ impl Daemon {
         let (clock, generation) = (start.clock, start.generation);
         let ports = Arc::new(PortWatch::new(self.state.clone(), std::mem::take(&mut start.listened)));
         let driver = self.driver(&trust, addresses, contacts, start, forming.is_some());
+        *lock(&trust.witness) = Witness::at_start(driver.node());
         let trust = Arc::new(trust);
         let Sockets { udp, tcp, addr } = sockets;
         let (stop, stopped) = watch::channel(false);

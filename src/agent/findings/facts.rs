@@ -114,6 +114,8 @@ pub(in crate::agent) struct MemberFacts {
     /// Other managers that are down.
     pub(super) managers_down: Vec<Named>,
     pub(super) ca_change: Option<CaRotation>,
+    /// Members for which no remaining manager has signed.
+    pub(super) not_admitted: Vec<Named>,
     /// Members that run, while their certificates and this node's are refused.
     pub(super) refusals: Refusals,
     /// The last backup of this manager is older than the CA.
@@ -333,8 +335,13 @@ async fn known(daemon: &Daemon, membership: &Membership) -> Result<MemberFacts, 
         spec_store_percent: facts.spec_store_percent,
         managers_up: managers(&others_listed, true),
         managers_down: managers(&others_listed, false),
+        not_admitted: not_admitted(&members),
         ca_change: ca_change.map(|change| CaRotation::of(&change, &members)),
     })
+}
+
+fn not_admitted(members: &[Member]) -> Vec<Named> {
+    members.iter().filter(|member| !member.is_admitted && member.status != Status::Left).map(Named::of).collect()
 }
 
 /// The managers that are reachable, or of those that are not.

@@ -81,6 +81,7 @@ const fn class(code: FindingCode) -> Option<Class> {
         | Code::NeighbourTable
         | Code::FounderAlone
         | Code::ManagerForgotten
+        | Code::NotAdmitted
         | Code::TokenLost
         | Code::GroupsMerged
         | Code::DataAtRisk

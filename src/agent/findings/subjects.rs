@@ -25,6 +25,7 @@ impl MemberFacts {
             }
             Code::ManagerForgotten => self.autoscaling.forgotten.iter().map(|(id, _)| *id).collect(),
             Code::CaChanging => ids(self.ca_change.iter().flat_map(|change| &change.waiting)),
+            Code::NotAdmitted => ids(&self.not_admitted),
             Code::FalseReports => ids(&self.false_reporters),
             Code::LinkBroken => self.broken_links.nodes.clone(),
             Code::TablesBehind => self.missing_tables.nodes.clone(),

@@ -206,6 +206,13 @@ impl MemberFacts {
             Code::ManagerLocked => self.autolock.report_locked(),
             Code::ManagerUnsealed => self.autolock.report_unsealed(),
             Code::CaChanging => self.ca_change.as_ref().map(CaRotation::report),
+            Code::NotAdmitted if !self.not_admitted.is_empty() => report(
+                format!(
+                    "no remaining manager has admitted {}: such a node may have joined through the former manager, so it gets no manager's rights and no new certificate, and the CA rotation waits for it",
+                    list(&self.not_admitted)
+                ),
+                "if you know the machine, run 'gossipctl join-token worker' or 'gossipctl join-token manager' on a manager, and there the command that it prints; otherwise run 'gossipctl node rm --force NODE' on a manager",
+            ),
             Code::AutolockTokenFile => self.autolock.report_token_file(),
             Code::TokenOutdated => {
                 self.autoscaling.report_outdated(self.managers_up.is_empty() || self.check(Code::CaUnknown).is_some())

@@ -11,6 +11,7 @@ use super::extract::{Answer, App, Body, Json, MayWrite, uncancelled};
 use super::openapi;
 use super::routes::{Routes, routes};
 use crate::agent::membership::Membership;
+use crate::agent::security::admissions;
 use crate::agent::security::ca_rotation::new_ca;
 use crate::agent::time::rfc3339;
 
@@ -59,9 +60,10 @@ async fn start_rotation(membership: &Membership, request: RotateCaRequest) -> Re
     }
     {
         let _held = membership.trust.ca_change_lock.lock().await;
-        let change = new_ca(&membership.trust, reason).await?;
+        let change = new_ca(&membership.trust, &membership.core, None, reason).await?;
         membership.core.change_specs(vec![change]).await?;
     }
+    admissions::sign(&membership.trust, &membership.core).await;
     show(membership).await
 }
 

@@ -25,6 +25,7 @@ use crate::agent::membership::Membership;
 use crate::agent::programs::services_data::check_handover;
 use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
+use crate::agent::security::admissions;
 use crate::agent::security::autolock::LOCKED;
 use crate::agent::security::ca_rotation::new_ca;
 use crate::agent::security::join::sync_managers;
@@ -181,12 +182,13 @@ async fn change_and_rotate_ca(
 
     let name = node.hostname.as_ref().filter(|name| name.len() <= NAME_BYTES_MAX);
     let reason = format!("manager {} was {action}", name.unwrap_or(&node.id.to_string()));
-    changes.push(new_ca(trust, Some(reason)).await?);
+    changes.push(new_ca(trust, &membership.core, Some(node.id), Some(reason)).await?);
     let tokens = NewToken::successors(trust, &membership.core).await?;
     changes.extend(tokens.iter().map(NewToken::change));
     let signed = change_specs(membership, changes).await?;
     drop(held);
 
+    admissions::sign(trust, &membership.core).await;
     for token in tokens {
         token.store(trust, &signed).await?;
     }

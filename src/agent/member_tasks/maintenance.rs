@@ -19,7 +19,7 @@ use crate::agent::protocol_task::handle::CoreHandle;
 use crate::agent::protocol_task::messages::CoreProgress;
 use crate::agent::security::lost_managers::KnownManagers;
 use crate::agent::security::token_rotation::finish_interrupted_rotations;
-use crate::agent::security::{Trust, ca_rotation, join, settings};
+use crate::agent::security::{Trust, admissions, ca_rotation, join, settings};
 use crate::agent::storage::outages::Outages;
 use crate::agent::storage::shared::SharedState;
 use crate::agent::time::{rfc3339, unix_ms};
@@ -103,6 +103,7 @@ async fn run_jobs(trust: &Arc<Trust>, core: &CoreHandle, state: &SharedState) {
             specs = core.progress().specs;
             synced_managers.clear();
         }
+        admissions::sign(trust, core).await;
         match ca_rotation::follow(trust, core, &mut follower).await {
             Ok(is_changing) => is_ca_changing = is_changing,
             Err(error) => tracing::warn!(error, "this node cannot follow the CA rotation yet"),

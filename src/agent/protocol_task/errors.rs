@@ -74,7 +74,9 @@ impl From<SpecError> for Problem {
         use SpecChangeError as Refused;
         let detail = error.to_string();
         let kind = match error {
-            SpecError::Refused(Refused::NotManager | Refused::WorkerMayOnlyPause) => ProblemKind::NotManager,
+            SpecError::Refused(Refused::NotManager | Refused::NotAdmitted | Refused::WorkerMayOnlyPause) => {
+                ProblemKind::NotManager
+            }
             SpecError::Refused(Refused::Invalid(_)) => ProblemKind::BadRequest,
             SpecError::Refused(Refused::Unknown(_) | Refused::Removed(_)) => ProblemKind::NotFound,
             SpecError::Refused(Refused::LastManager(_) | Refused::Labels(_) | Refused::Blocked(_) | Refused::Full)

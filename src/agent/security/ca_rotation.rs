@@ -5,12 +5,15 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use gossipd_core::driver::{OwnCertificates, Rotation, RotationStep, phase_change};
+use gossipd_client::api::Problem;
+use gossipd_core::driver::{OwnCertificates, Rotation, RotationStep, end_of_rolls, phase_change};
 use gossipd_core::node::{self, Authorities, CaChange, SpecChange, micros};
+use gossipd_core::record::NodeId;
 use gossipd_core::record::spec::CaPhase;
 
+use super::Trust;
 use super::join::{announce_certificate, prepare_reserve};
-use super::{Trust, TrustError};
+use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
 
 /// What [`follow`] remembers between its calls.
@@ -33,12 +36,20 @@ impl Follower {
 }
 
 /// Creates a CA. Returns the spec change that starts the rotation to it; the caller holds `ca_change_lock` until that
-/// change is written.
+/// change is written, and then calls [`admissions::sign`](super::admissions::sign). `former`: the manager that loses its rights with it.
 ///
 /// # Errors
-/// [`TrustError`]; no CA was created.
-pub(crate) async fn new_ca(trust: &Trust, reason: Option<String>) -> Result<SpecChange, TrustError> {
-    Ok(phase_change(trust.prepare_ca(SystemTime::now()).await?, CaPhase::Trust, reason))
+/// A problem; no CA was created.
+pub(crate) async fn new_ca(
+    trust: &Trust,
+    core: &CoreHandle,
+    former: Option<NodeId>,
+    reason: Option<String>,
+) -> Result<SpecChange, Problem> {
+    let step = phase_change(trust.prepare_ca(SystemTime::now()).await?, CaPhase::Trust, reason);
+    let (witness, clock) = (Arc::clone(&trust.witness), core.clock);
+    let deadline_ms = core.query(move |node| lock(&witness).begin_rotation(node, clock.now(), former)).await?;
+    Ok(SpecChange { deadline_ms, ..step })
 }
 
 /// Follows the current phase on this node. On a manager, starts the next phase when all members have followed. Returns
@@ -66,6 +77,7 @@ pub(crate) async fn follow(trust: &Arc<Trust>, core: &CoreHandle, follower: &mut
     if trust.is_locked() {
         return Ok(false);
     }
+    let is_admitted = core.query(|node| node.is_admitted(node.identity().id)).await.map_err(|e| e.to_string())?;
 
     let mut done = None;
     loop {
@@ -73,7 +85,11 @@ pub(crate) async fn follow(trust: &Arc<Trust>, core: &CoreHandle, follower: &mut
         done = follower.rotation.next_step(follower.now(), &change, latest, own, done);
         match done {
             None => return Ok(true),
-            Some(RotationStep::FetchReserve) => prepare_reserve(trust, core, latest).await?,
+            Some(RotationStep::FetchReserve) => match prepare_reserve(trust, core, latest).await {
+                // A finding reports that. This node keeps asking, as a manager of an earlier version may have admitted it.
+                Err(_) if !is_admitted => return Ok(false),
+                fetched => fetched?,
+            },
             Some(RotationStep::UseReserve) => {
                 trust.activate_reserve(now).await.map_err(|e| e.to_string())?;
                 announce_certificate(trust, core).await?;
@@ -110,8 +126,11 @@ async fn begin_phase(
         return Ok(());
     }
 
-    let step = phase_change(new_ca.to_vec(), next, change.spec.reason.clone());
-    core.change_specs(vec![step]).await.map_err(|e| e.to_string())?;
+    let mut changes = vec![phase_change(new_ca.to_vec(), next, change.spec.reason.clone())];
+    if next == CaPhase::Only {
+        changes.extend(core.query(end_of_rolls).await.map_err(|e| e.to_string())?);
+    }
+    core.change_specs(changes).await.map_err(|e| e.to_string())?;
     tracing::info!(phase = next.word(), "CA rotation: all members have followed, next phase started");
     Ok(())
 }

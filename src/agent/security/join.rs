@@ -24,7 +24,7 @@ use tokio::time::{timeout, timeout_at};
 use super::join_token::{Refusal, Token};
 use super::restored::settings;
 use super::standing::Surroundings;
-use super::{NewMembership, RenewalRequest, Trust, TrustError, admitted};
+use super::{NewMembership, RenewalRequest, Trust, TrustError, admissions, admitted};
 use crate::agent::metrics;
 use crate::agent::net::tcp::{Connection, Stage, StreamError, TIMEOUT_MAX, Topic};
 use crate::agent::net::tls;
@@ -79,10 +79,12 @@ pub(crate) async fn answer(
             }
         },
         Ok(Request::ManagerSync { tokens }) => match peer {
-            Some(peer) if !is_locked && is_manager(core, peer).await => match trust.merge_tokens(tokens).await {
-                Ok(tokens) => Reply::Secrets { tokens, cas: trust.ca_secrets() },
-                Err(error) => Reply::Refused(error.to_string()),
-            },
+            Some(peer) if !is_locked && is_manager(core, peer).await && may_get_keys(core, peer.id).await => {
+                match trust.merge_tokens(tokens).await {
+                    Ok(tokens) => Reply::Secrets { tokens, cas: trust.ca_secrets() },
+                    Err(error) => Reply::Refused(error.to_string()),
+                }
+            }
             _ => Reply::Refused("only a manager may ask for tokens".to_owned()),
         },
     };
@@ -100,8 +102,13 @@ pub(crate) fn token_spec(node: &Node, role: Role) -> Option<TokenLimits> {
 
 /// Whether the peer is a manager by the spec entries. Its certificate may be out of date.
 pub(crate) async fn is_manager(core: &CoreHandle, Peer { id, role }: Peer) -> bool {
-    let known = core.query(move |node| (node.removal(id).is_some(), node.node_spec(id).role())).await;
-    known.is_ok_and(|(is_removed, decided)| !is_removed && decided.unwrap_or(role) == Role::Manager)
+    let known =
+        core.query(move |node| (node.removal(id).is_none() && node.is_admitted(id), node.node_spec(id).role())).await;
+    known.is_ok_and(|(counts, decided)| counts && decided.unwrap_or(role) == Role::Manager)
+}
+
+async fn may_get_keys(core: &CoreHandle, member: NodeId) -> bool {
+    core.query(move |node| node.may_get_keys(member)).await.unwrap_or_default()
 }
 
 /// Issues a new certificate for a member, with the role in its spec. Without one, the member keeps its `present` role.
@@ -120,6 +127,9 @@ async fn renew_for(
     };
     if is_removed {
         return Reply::Refused(format!("node {member} was removed from the cluster"));
+    }
+    if !may_get_keys(core, member).await {
+        return Reply::Refused(format!("no remaining manager has admitted node {member} yet; see 'gossipctl status'"));
     }
     let decided_at = decided.role.as_ref().map(|spec| spec.timestamp.at).unwrap_or_default();
     let role = decided.role().unwrap_or(present);
@@ -166,7 +176,10 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
     }
     let (now, random) = (core.clock.now(), joiner.as_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes));
     let asked = core.query(move |node| {
-        let is_managers_id = node.node_spec(joiner).role() == Some(Role::Manager);
+        // The certificate that a removed manager has issued stays valid for now.
+        let certified =
+            node.member(joiner).filter(|member| !member.is_admitted).and_then(|member| Some(member.meta?.role));
+        let is_managers_id = node.node_spec(joiner).role().or(certified) == Some(Role::Manager);
         let known = (node.member_entry(now, joiner), node.join_contacts(now, random));
         (known, node.removal(joiner), token_spec(node, role), is_managers_id)
     });
@@ -198,6 +211,7 @@ async fn join(trust: &Arc<Trust>, core: &CoreHandle, request: &Joiner) -> Reply 
                     return refused(joiner, TrustError::Refused(error.to_string()));
                 }
             }
+            admissions::admit(trust, core, joiner).await;
             // The other managers must count this use before the next join.
             if trust.is_limited(admission.role) {
                 sync_managers(trust, core).await;
@@ -532,7 +546,12 @@ pub(crate) async fn announce_certificate(trust: &Trust, core: &CoreHandle) -> Re
 
 /// Exchanges join tokens and CA keys with all other managers. Returns the managers that did not answer.
 pub(crate) async fn sync_managers(trust: &Arc<Trust>, core: &CoreHandle) -> Vec<NodeId> {
-    let Ok(managers) = core.query(|node| node.managers()).await else { return Vec::new() };
+    let Ok(mut managers) = core.query(|node| node.managers()).await else { return Vec::new() };
+    let ids: Vec<_> = managers.iter().map(|(id, _)| *id).collect();
+    // The request has the tokens.
+    let refused = move |node: &Node| Vec::from_iter(ids.into_iter().filter(|id| !node.may_get_keys(*id)));
+    let Ok(mut unconfirmed) = core.query(refused).await else { return Vec::new() };
+    managers.retain(|(id, _)| !unconfirmed.contains(id));
     let Ok(tokens) = trust.tokens() else { return Vec::new() };
     let request = Request::ManagerSync { tokens: tokens.records().to_vec() };
     let mut asked = JoinSet::new();
@@ -558,7 +577,7 @@ pub(crate) async fn sync_managers(trust: &Arc<Trust>, core: &CoreHandle) -> Vec<
             (!confirmed).then_some(id)
         });
     }
-    let mut unconfirmed: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
+    unconfirmed.extend(asked.join_all().await.into_iter().flatten());
     unconfirmed.sort_unstable();
     unconfirmed
 }

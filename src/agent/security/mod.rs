@@ -3,6 +3,7 @@
 //! [`Trust`] owns them. Every change is stored before it takes effect; a failed write leaves everything unchanged. Changes take
 //! turns, and work on a copy ([`Edit`]), so no reader waits for the disk.
 
+pub(super) mod admissions;
 pub(super) mod autolock;
 pub(super) mod ca_rotation;
 mod ca_store;
@@ -24,6 +25,7 @@ use std::time::{Duration, SystemTime};
 
 use gossipd_client::api::{DataKey, NodeOptions, Problem, ProblemKind};
 use gossipd_core::ca::{Authority, CaError, IssuedCertificate, NodeKey, random, verify};
+use gossipd_core::driver::Witness;
 use gossipd_core::node::Peer;
 use gossipd_core::record::spec::Hlc;
 use gossipd_core::record::{ClusterId, NodeId, Role};
@@ -216,6 +218,8 @@ pub(super) struct Trust {
     renewal_error: Mutex<Option<String>>,
     /// This founder admits no node before its first sync, or before that time: the members may know that a token is revoked.
     pub admits_from: Option<tokio::time::Instant>,
+    /// The nodes that this manager can sign for after the removal of another manager.
+    pub witness: Arc<Mutex<Witness>>,
 }
 
 /// A membership that is not stored yet.
@@ -405,6 +409,7 @@ impl Trust {
             settings_lock: AsyncMutex::default(),
             renewal_error: Mutex::default(),
             admits_from: None,
+            witness: Arc::default(),
         })
     }
 

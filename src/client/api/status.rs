@@ -278,6 +278,8 @@ finding_codes! {
     FounderAlone = "founder-alone" by "status",
     /// A manager that is no longer listed has had the key of the present CA.
     ManagerForgotten = "manager-forgotten" by "status",
+    /// No remaining manager has admitted a member, while the CA rotation after the removal of a manager waits.
+    NotAdmitted = "not-admitted" by "status",
     /// This manager lacks a join token, and the manager that made it is away.
     TokenLost = "token-lost" by "status",
     /// Autolock is on, but the token file of this node has the key of the CA.

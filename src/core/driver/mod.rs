@@ -18,6 +18,7 @@
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
 mod actions;
+mod admissions;
 mod boot;
 mod ca_rotation;
 mod generation;
@@ -32,6 +33,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 pub use self::actions::{Action, Batch, InSlot, Notice, Outgoing, Requesters, StoreError};
+pub use self::admissions::{Witness, end_of_rolls};
 pub use self::boot::Boot;
 pub use self::ca_rotation::{OwnCertificates, Rotation, RotationStep, phase_change, rotates_with_demotion};
 use self::generation::{GenerationGate, Opened};

@@ -283,11 +283,12 @@ impl Context {
         if let Some(member) = &new
             && let Some(shown) = self.returns.get_mut(&member.swim.identity.id).and_then(|held| held.shown.as_mut())
         {
-            if shown.spec == member.spec {
+            if shown.spec == member.spec && shown.is_admitted == member.is_admitted {
                 return;
             }
             old = Some(Box::new(shown.clone()));
             shown.spec = Arc::clone(&member.spec);
+            shown.is_admitted = member.is_admitted;
             new = Some(Box::new(shown.clone()));
         }
         self.revision += 1;

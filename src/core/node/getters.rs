@@ -12,8 +12,10 @@ use super::events::Health;
 use super::events::RpcId;
 use super::generation::first_revision;
 use super::members::member::{Identity, KnownMember, Member};
+use super::mutants::Mutant;
 use super::reachability::{self, PathReport};
 use super::spec::Superseded;
+use super::spec::admissions::Roll;
 use super::spec::ca_rotation::Authorities;
 use super::spec::store::SPECS_MAX;
 use super::time::{Instant, Now};
@@ -234,6 +236,11 @@ impl Node {
         self.core.config.shortest_retention()
     }
 
+    /// The other nodes that are listed, or that the last process knew.
+    pub fn possible_members(&self) -> Vec<NodeId> {
+        self.members.possible_members(&self.core, &self.spec)
+    }
+
     /// Whether [`Node::known_members`] has any.
     pub fn knows_other_members(&self) -> bool {
         self.members.knows_other_members(&self.core, &self.spec)
@@ -349,6 +356,26 @@ impl Node {
     /// The entry that removed a node from the cluster.
     pub fn removal(&self, node: NodeId) -> Option<Arc<SignedSpec>> {
         self.spec.removal(node).map(|held| Arc::clone(&held.signed))
+    }
+
+    /// The rolls of the rotations that wait, the oldest first.
+    pub fn rolls(&self) -> &[Roll] {
+        self.spec.rolls().all()
+    }
+
+    /// False only for a mutant.
+    pub(crate) fn keeps_rolls(&self) -> bool {
+        !self.core.config.has(Mutant::AdmitStrangers)
+    }
+
+    /// [`Member::is_admitted`] for any node.
+    pub fn is_admitted(&self, node: NodeId) -> bool {
+        self.members.list().is_admitted(node)
+    }
+
+    /// Whether a manager may give a node keys, tokens or a certificate, as far as its role allows that.
+    pub fn may_get_keys(&self, node: NodeId) -> bool {
+        self.spec.rolls().may_get_keys(node)
     }
 
     /// The first of these entries, all made here, that is not in force. An entry counts as in force if another manager

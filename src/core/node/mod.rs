@@ -103,6 +103,7 @@ use self::parts::Parts;
 use self::reachability::Reachability;
 use self::session_key::SessionKeys;
 use self::signer::Signer;
+pub use self::spec::admissions::Roll;
 pub use self::spec::ca_rotation::{Authorities, CaChange};
 use self::spec::{News, Spec};
 pub use self::spec::{SpecChange, SpecChangeError, Superseded};

@@ -80,6 +80,8 @@ mutants! {
     WallClock = "wall-clock",
     /// Messages of removed nodes are accepted.
     AcceptRemoved = "accept-removed",
+    /// While the rotation after a removal waits, every node with a certificate counts.
+    AdmitStrangers = "admit-strangers",
     /// Spec entries of a demoted manager are accepted.
     TrustDemoted = "trust-demoted",
     /// The member list does not follow the spec entries about a member.

@@ -27,6 +27,7 @@ impl Node {
         for node in self.spec.load(&mut self.core, stored, collected, proofs) {
             self.members.set_spec(node, self.spec.node_spec(node));
         }
+        self.members.set_admitted(self.spec.rolls().admitted().cloned());
         // The last process ended before it had deleted its membership, or an older disk was restored.
         if let Some(entry) = self.spec.removal(self.core.me.id).map(|held| Arc::clone(&held.spec)) {
             self.this_node_removed(entry);
@@ -169,7 +170,7 @@ impl Node {
     /// Other entries are in force. All that depends on them learns of it here: the disk, this node's certificate, listeners,
     /// the member list.
     fn specs_changed(&mut self, now: Now, outcome: Outcome) {
-        let Outcome { removed, changes, are_cas_changed } = outcome;
+        let Outcome { removed, changes, are_cas_changed, are_rolls_changed } = outcome;
         self.spec.forget(&mut self.core, removed);
         if are_cas_changed || changes.iter().any(|change| change.key.field == SpecField::Ca) {
             self.spec.follow_cas();
@@ -188,6 +189,9 @@ impl Node {
                     members.expel(&mut parts, now, node, &entry);
                 }
             }
+        }
+        if are_rolls_changed {
+            self.members.admitted_changed(&mut self.core, self.spec.rolls().admitted().cloned());
         }
     }
 

@@ -2,6 +2,7 @@
 //! anything.
 
 mod address_reuse;
+mod admissions;
 mod ca_rotation;
 mod departed;
 mod digests;

@@ -247,6 +247,12 @@ impl SpecEntry {
         matches!(self.value, SpecValue::Label(_, None) | SpecValue::Register(_, None))
     }
 
+    /// Whether a node pauses or drains itself with the entry.
+    pub fn is_own_pause(&self) -> bool {
+        self.subject == Subject::Node(self.timestamp.signer)
+            && matches!(self.value, SpecValue::Availability(Availability::Pause | Availability::Drain))
+    }
+
     /// The slot that the entry is stored in.
     pub fn slot(&self) -> Slot {
         let key = self.key();

@@ -18,6 +18,8 @@ pub struct Programs<'a> {
 pub enum Feature {
     /// It has all that the version before this one has. Only such a member forms a cluster with this version.
     Neighbour,
+    /// As a manager, it signs for the nodes that count after the removal of another manager, and gives keys to no other node.
+    Rolls,
 }
 
 impl Feature {
@@ -25,6 +27,7 @@ impl Feature {
     const fn first(self) -> (u8, [u32; 2], u16) {
         match self {
             Self::Neighbour => (6, [0, 11], 11),
+            Self::Rolls => (0, [0, 12], 0),
         }
     }
 

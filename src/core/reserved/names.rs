@@ -199,6 +199,8 @@ names! {
     UNLOCK_KEY = "gossipd.cluster/unlock-key", Register, Daemon, 4;
     /// Managers that have failed while `forget_after` was set.
     LOST_MANAGERS = "gossipd.cluster/lost-managers", Register, Daemon, 4;
+    /// The nodes that count while the CA rotation after the removal of a manager waits.
+    ADMITTED = "gossipd.cluster/admitted/", Register, Daemon, 12;
 }
 
 /// What all labels of gossipd begin with.

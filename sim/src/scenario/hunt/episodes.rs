@@ -29,6 +29,8 @@ enum Episode {
     Backlog,
     /// A node loses its rights while it and others make changes.
     Rights,
+    /// A manager that is cut off is removed, and admits a new manager. Some of the runs of `Rights` are of this kind.
+    Stranger,
     /// The CA changes.
     Rotation,
     /// Nodes attach to a network, and write at once.
@@ -95,12 +97,15 @@ impl Draft {
     /// Returns the length of the run.
     pub(super) fn draw_short_run(&mut self) -> u64 {
         let episode = self.one_of(&EPISODES);
+        let episode = if episode == Episode::Rights && self.chance(30) { Episode::Stranger } else { episode };
         self.draw_cluster_for(episode);
         self.work_kinds = self.some_of(&WorkKind::ALL);
         self.work_kinds.retain(|kind| *kind != WorkKind::RegisterBurst);
         self.fault_kinds = self.some_of(&FaultKind::ALL);
         match episode {
-            Episode::Rights | Episode::Rotation => self.work_kinds.extend([WorkKind::Roles, WorkKind::CaRotation]),
+            Episode::Rights | Episode::Stranger | Episode::Rotation => {
+                self.work_kinds.extend([WorkKind::Roles, WorkKind::CaRotation])
+            }
             // A backup from before a rotation is of no use.
             Episode::OldDisk => self.work_kinds = vec![WorkKind::Labels, WorkKind::Registers, WorkKind::Endpoints],
             _ => {}
@@ -113,7 +118,7 @@ impl Draft {
         if episode == Episode::Outage {
             at_us += REGISTERED_US;
         }
-        let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk);
+        let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk | Episode::Stranger);
         for _ in 0..if is_slow { 1 } else { self.within(1..7) } {
             at_us = self.episode(episode, at_us) + self.around(100 * MS..2 * SECOND_US);
         }
@@ -128,8 +133,13 @@ impl Draft {
         self.nodes = self.one_of(&[2, 3, 3, 3, 3, 4, 4, 5]);
         self.nodes +=
             usize::from(matches!(episode, Episode::Turnover | Episode::Attach | Episode::Flapping) && self.nodes < 4);
+        if episode == Episode::Stranger {
+            self.nodes = self.nodes.max(4) + self.below(2);
+        }
         self.managers = match episode {
-            Episode::Backlog | Episode::Rights | Episode::Rotation => self.nodes.min(2 + self.below(2)),
+            Episode::Backlog | Episode::Rights | Episode::Stranger | Episode::Rotation => {
+                self.nodes.min(2 + self.below(2))
+            }
             Episode::OldDisk if self.chance(60) => 1,
             _ => 1 + self.below(self.nodes.min(3)),
         };
@@ -153,6 +163,7 @@ impl Draft {
             Episode::Attach => self.attach_at_once(&time),
             Episode::Turnover => self.turnover(&time),
             Episode::Outage => return self.outage_beside_restart(&time),
+            Episode::Stranger => return self.stranger(at_us),
             Episode::Flapping => return self.flapping(at_us),
             Episode::OldDisk => return self.old_disk(at_us),
         }
@@ -264,6 +275,41 @@ impl Draft {
             let host = if self.chance(60) { by } else { self.any_host() };
             self.kill_beside_write(host, at_us - 1..time.end + MS);
         }
+    }
+
+    /// Returns when the node whose absence holds up the rotation is back.
+    fn stranger(&mut self, at_us: u64) -> u64 {
+        let by = self.below(self.managers);
+        let removed = (by + 1 + self.below(self.managers - 1)) % self.managers;
+        self.aimed_percent = 0;
+        let (new, away) = (self.nodes - 1, self.nodes - 2);
+        let removed_us = at_us + self.around(10 * MS..SECOND_US);
+        let joined_us = removed_us + self.around(10 * MS..2 * SECOND_US);
+        let end_us = joined_us + self.within(SECOND_US..6 * SECOND_US);
+        if away != by && away != removed {
+            self.add(KILL, vec![away], at_us..end_us);
+        }
+
+        // A further manager may be cut off, too, and hear of the new node before it hears of the removal.
+        let mut cut_off = vec![removed];
+        cut_off.extend((0..self.managers).find(|other| ![by, removed].contains(other) && self.chance(50)));
+        cut_off.extend(self.chance(70).then_some(new));
+        let healed_us = self.within(joined_us + MS..end_us);
+        self.fault_of_kind(FaultKind::Split, cut_off, at_us..healed_us);
+        self.set(by, removed, removed_us, SpecSetting::Remove);
+        self.call(removed, removed_us, CallKind::AdmitNext);
+        self.add(REPLACEMENT, vec![new], joined_us - MS..joined_us);
+
+        for _ in 0..self.within(1..5) {
+            let kind = self.one_of(&[WorkKind::Availability, WorkKind::Labels, WorkKind::Registers]);
+            let (subject, setting) = (self.any_host(), self.setting(kind));
+            let at_us = self.within(joined_us..end_us);
+            self.set(new, subject, at_us, setting);
+        }
+        if self.chance(30) {
+            self.short_storm(&(at_us..end_us));
+        }
+        end_us
     }
 
     fn disturbed_rotation(&mut self, time: &Range<u64>) {

@@ -149,13 +149,15 @@ pub enum CallKind {
     RenewCertificate,
     /// `gossipctl ca --rotate`.
     RotateCa,
+    /// The next new node joins through this manager, with the token for managers.
+    AdmitNext,
     /// `gossipctl backup`. A fault with the disk `restored` uses it.
     Backup,
 }
 
 impl CallKind {
     /// A call of each kind.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Metadata { bytes: 0 },
         Self::LeaderTerm,
         Self::ServicesAgent,
@@ -167,6 +169,7 @@ impl CallKind {
         Self::JoinAgain,
         Self::RenewCertificate,
         Self::RotateCa,
+        Self::AdmitNext,
         Self::Backup,
     ];
 
@@ -184,6 +187,7 @@ impl CallKind {
             Self::JoinAgain => "join-again",
             Self::RenewCertificate => "renew-certificate",
             Self::RotateCa => "rotate-ca",
+            Self::AdmitNext => "admit-next",
             Self::Backup => "backup",
         }
     }

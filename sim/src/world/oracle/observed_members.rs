@@ -25,20 +25,23 @@ pub struct Row {
     pub meta: Option<Arc<NodeMeta>>,
     /// The observer does not reach it itself.
     pub is_unreached: bool,
+    /// The observer lets it have the role of its certificate.
+    pub is_admitted: bool,
     /// The specs set for this node.
     pub specs: Arc<NodeSpec>,
 }
 
 impl Row {
     /// All fields whose changes cause an event.
-    pub(crate) fn reported(&self) -> (Identity, Status, u64, Option<&NodeMeta>, bool, &NodeSpec) {
-        let Self { identity, status, since_ms, incarnation: _, meta, is_unreached, specs } = self;
-        (*identity, *status, *since_ms, meta.as_deref(), *is_unreached, specs)
+    pub(crate) fn reported(&self) -> (Identity, Status, u64, Option<&NodeMeta>, [bool; 2], &NodeSpec) {
+        let Self { identity, status, since_ms, incarnation: _, meta, is_unreached, is_admitted, specs } = self;
+        (*identity, *status, *since_ms, meta.as_deref(), [*is_unreached, *is_admitted], specs)
     }
 
     /// Whether both are equal and share their allocations.
     fn is_same(&self, other: &Self) -> bool {
-        let plain = |row: &Self| (row.identity, row.status, row.since_ms, row.incarnation, row.is_unreached);
+        let plain =
+            |row: &Self| (row.identity, row.status, row.since_ms, row.incarnation, row.is_unreached, row.is_admitted);
         let meta = |row: &Self| row.meta.as_ref().map(Arc::as_ptr);
         plain(self) == plain(other) && meta(self) == meta(other) && Arc::ptr_eq(&self.specs, &other.specs)
     }
@@ -62,6 +65,7 @@ impl From<&Member> for Row {
             distance: _,
             tcp_only: _,
             is_unreached,
+            is_admitted,
             // Only of the observer itself, which has no row.
             is_cut_off: _,
         } = member;
@@ -72,6 +76,7 @@ impl From<&Member> for Row {
             incarnation: swim.incarnation,
             meta: record.clone(),
             is_unreached: *is_unreached,
+            is_admitted: *is_admitted,
             specs: Arc::clone(decided),
         }
     }

@@ -92,6 +92,8 @@ pub struct SpecOracle {
     /// When nodes were demoted or removed, by valid and invalid entries.
     demotions: BTreeMap<NodeId, Vec<Hlc>>,
     removed: BTreeSet<NodeId>,
+    /// Nodes that may be missing on the roll of a rotation.
+    doubted: BTreeSet<NodeId>,
     /// The hash of the expected specs, if it is known.
     expected_hash: Option<u128>,
     ack_requests: Vec<AckRequest>,
@@ -160,6 +162,17 @@ impl SpecOracle {
 
     pub(in crate::world) fn is_removed(&self, node: NodeId) -> bool {
         self.removed.contains(&node)
+    }
+
+    pub(in crate::world) fn doubt(&mut self, node: NodeId) {
+        self.doubted.insert(node);
+        self.expected_hash = None;
+    }
+
+    /// Whether an entry may have been void for a while, as its signer was not on a roll.
+    fn is_doubted(&self, spec: &SpecEntry) -> bool {
+        self.doubted.contains(&spec.timestamp.signer)
+            && self.ca_steps().any(|(step, _)| step.deadline_ms.is_some() && step.timestamp < spec.timestamp)
     }
 
     /// The steps of all CA rotations, in the order in which they were signed.
@@ -338,7 +351,7 @@ impl SpecOracle {
     pub(in crate::world) fn may_be_dropped(&self, spec: &SpecEntry) -> bool {
         let Timestamp { at, signer } = spec.timestamp;
         let was_demoted = self.demotions.get(&signer).is_some_and(|all| all.iter().any(|then| *then < at));
-        was_demoted || matches!(spec.subject, Subject::Node(node) if self.is_removed(node))
+        was_demoted || self.is_doubted(spec) || matches!(spec.subject, Subject::Node(node) if self.is_removed(node))
     }
 
     /// The specs that should be in force, from all entries in the order of their timestamps. An entry that was lost with

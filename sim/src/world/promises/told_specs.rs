@@ -76,6 +76,10 @@ impl World {
         if is_own_drain || !self.host(host).is_manager() || is_demoted {
             return Some(is_own_drain);
         }
+        // The answer depends on the CA of its certificate.
+        if !self.node(host)?.is_admitted(me) {
+            return None;
+        }
         let Subject::Node(subject) = change.subject else { return Some(true) };
 
         let view = self.oracle.view(host);
@@ -83,7 +87,7 @@ impl World {
         let is_other_manager =
             |id: NodeId, status, role| id != subject && status != Status::Left && role == Some(Role::Manager);
         let has_other_manager = subject != me
-            || view.iter().any(|(_, row)| {
+            || view.iter().filter(|(_, row)| row.is_admitted).any(|(_, row)| {
                 is_other_manager(
                     row.identity.id,
                     row.status,
@@ -234,7 +238,7 @@ impl World {
             let Subject::Node(id) = entry.subject else { return false };
             node.member(id).filter(|_| !self.oracle.specs.is_removed(id)).is_some_and(|member| match &entry.value {
                 SpecValue::Availability(value) => member.availability() != Some(*value),
-                SpecValue::Role(value) => member.role() != Some(*value),
+                SpecValue::Role(value) => member.is_admitted && member.role() != Some(*value),
                 SpecValue::Label(key, value) => member.spec.labels.get(key).map(|(value, _)| value) != value.as_ref(),
                 _ => false,
             })

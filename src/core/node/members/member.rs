@@ -122,6 +122,8 @@ pub struct Member {
     pub is_unreached: bool,
     /// The member is this node, which is isolated and has heard no other node for 10 s.
     pub is_cut_off: bool,
+    /// False: no remaining manager has signed for it, while the CA rotation after the removal of a manager waits.
+    pub is_admitted: bool,
     /// The spec of the node: what operators have set.
     pub spec: Arc<NodeSpec>,
 }
@@ -137,8 +139,11 @@ impl Member {
         (self.status == Status::Down).then_some(self.since_ms)
     }
 
-    /// The role in the spec, else the one in the metadata; `None` if neither is known.
+    /// The role in the spec, else the one in the metadata; `None` if neither is known. A member that is not admitted is a worker.
     pub fn role(&self) -> Option<Role> {
+        if !self.is_admitted {
+            return Some(Role::Worker);
+        }
         self.spec.role().or(self.meta.as_ref().map(|meta| meta.role))
     }
 
@@ -272,6 +277,7 @@ mod tests {
             tcp_only: false,
             is_unreached: false,
             is_cut_off: false,
+            is_admitted: true,
             spec: Arc::default(),
         }
     }

@@ -92,6 +92,9 @@ pub(in crate::node) struct MemberRef<'a> {
 impl MemberRef<'_> {
     /// Same as [`Member::role`].
     pub(in crate::node) fn role(&self) -> Option<Role> {
+        if !self.list.is_admitted(self.swim.identity.id) {
+            return Some(Role::Worker);
+        }
         let spec = self.list.specs.get(&self.swim.identity.id);
         spec.and_then(|spec| spec.role()).or(self.meta.map(|meta| meta.role))
     }
@@ -118,6 +121,7 @@ impl From<MemberRef<'_>> for Member {
             tcp_only,
             is_unreached,
             is_cut_off: false,
+            is_admitted: list.is_admitted(swim.identity.id),
             spec: decided,
         }
     }
@@ -151,6 +155,8 @@ pub(in crate::node) struct MemberList {
     specs: BTreeMap<NodeId, Arc<NodeSpec>>,
     /// The spec of all other nodes.
     empty_spec: Arc<NodeSpec>,
+    /// The nodes that count; `None`: all nodes.
+    admitted: Option<Arc<BTreeSet<NodeId>>>,
     pending_metas: usize,
     digest: u128,
     distances: Distances,
@@ -535,6 +541,15 @@ impl MemberList {
         let old = old?;
         let new = Member { spec: self.spec(id), ..old.clone() };
         Some(Change { old: Some(old), new })
+    }
+
+    /// See [`Member::is_admitted`].
+    pub(in crate::node) fn is_admitted(&self, id: NodeId) -> bool {
+        self.admitted.as_ref().is_none_or(|admitted| admitted.contains(&id))
+    }
+
+    pub(in crate::node) fn set_admitted(&mut self, admitted: Option<Arc<BTreeSet<NodeId>>>) {
+        self.admitted = admitted;
     }
 
     // ---- links and maintenance windows ---------------------------------------------------------------------------

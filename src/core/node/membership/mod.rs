@@ -53,6 +53,7 @@ mod suspicion_limit;
 mod sync_schedule;
 mod updates;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -173,6 +174,11 @@ impl Members {
     /// Sets the spec of a node. Returns the change if the node is listed.
     pub(in crate::node) fn set_spec(&mut self, node: NodeId, spec: NodeSpec) -> Option<Change> {
         self.list.set_spec(node, spec)
+    }
+
+    /// Sets the nodes that count, without telling listeners.
+    pub(in crate::node) fn set_admitted(&mut self, admitted: Option<Arc<BTreeSet<NodeId>>>) {
+        self.list.set_admitted(admitted);
     }
 
     /// Lengths of the queues: foca's updates, node metadata to send, missing node metadata.

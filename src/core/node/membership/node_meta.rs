@@ -95,6 +95,7 @@ impl Members {
             tcp_only: false,
             is_unreached: false,
             is_cut_off: self.is_cut_off,
+            is_admitted: self.list.is_admitted(core.me.id),
             spec: self.list.spec(core.me.id),
         }
     }

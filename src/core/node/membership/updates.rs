@@ -4,6 +4,9 @@
 //! to `refutation`. The member list gets each update first, then foca: events come before the packets that foca sends
 //! because of the update.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use foca::{Header, Member as Update, Message};
 use rand::RngExt as _;
 
@@ -154,6 +157,20 @@ impl Members {
         };
         if old != new {
             core.member_event(cause, Some(Box::new(old)), Some(Box::new(new)));
+        }
+    }
+
+    /// Other nodes count.
+    pub(in crate::node) fn admitted_changed(&mut self, core: &mut Context, admitted: Option<Arc<BTreeSet<NodeId>>>) {
+        let changes = |member: &Member| {
+            member.is_admitted != admitted.as_ref().is_none_or(|ids| ids.contains(&member.swim.identity.id))
+        };
+        let changed: Vec<_> =
+            self.list.iter().map(Member::from).chain([self.own_member(core)]).filter(changes).collect();
+        self.list.set_admitted(admitted);
+        for old in changed {
+            let new = Member { is_admitted: !old.is_admitted, ..old.clone() };
+            core.member_event(Cause::Local, Some(Box::new(old)), Some(Box::new(new)));
         }
     }
 

@@ -19,7 +19,9 @@
 //! | `handover` | how new nodes get the deletions |
 //! | `replaced` | earlier values, for entries that turn out to be void |
 //! | `ca_rotation` | trusted CAs, and signatures under a new one |
+//! | `admissions` | which nodes count until the CA of a removed manager is replaced (pure) |
 
+pub(in crate::node) mod admissions;
 mod anti_entropy;
 mod broadcast;
 pub(in crate::node) mod ca_rotation;
@@ -35,6 +37,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::admissions::Rolls;
 pub(super) use self::anti_entropy::Received;
 use self::anti_entropy::ReceivedSpecs;
 use self::broadcast::Broadcasts;
@@ -92,6 +95,11 @@ pub enum SpecChangeError {
     /// Only managers may make this change.
     #[error("this node is a worker: only managers decide about nodes; ask on a manager (see 'gossipctl members')")]
     NotManager,
+    /// No remaining manager has signed for this node.
+    #[error(
+        "this node has no rights of a manager, as no remaining manager has admitted it; run 'gossipctl join-token manager' on a manager, and here the command that it prints"
+    )]
+    NotAdmitted,
     /// A worker may only pause or drain itself.
     #[error("this node is a worker: it may pause or drain itself, and only a manager makes it active again")]
     WorkerMayOnlyPause,
@@ -190,8 +198,8 @@ impl Spec {
             cluster,
             given_cas: anchors.certificates().map(<[u8]>::to_vec).collect(),
             anchors,
+            store: SpecStore::of(credential.certified().id),
             credential,
-            store: SpecStore::default(),
             replaced: Replaced::default(),
             unstored: BTreeMap::new(),
             emptied: None,
@@ -274,6 +282,10 @@ impl Spec {
     /// Whether a node was removed from the cluster.
     pub(super) fn is_removed(&self, core: &Context, node: NodeId) -> bool {
         self.store.removal(node).is_some() && !core.config.has(Mutant::AcceptRemoved)
+    }
+
+    pub(super) const fn rolls(&self) -> &Rolls {
+        self.store.rolls()
     }
 
     /// Answers a removed node with the entry that removed it, and nothing else.
@@ -381,6 +393,9 @@ impl Spec {
         if !store.permits(self.credential.certified(), entry) {
             let is_own = matches!(entry.value, SpecValue::Availability(_)) && entry.subject == Subject::Node(me);
             return Err(if is_own { SpecChangeError::WorkerMayOnlyPause } else { SpecChangeError::NotManager });
+        }
+        if store.rolls().refuses(entry, self.anchors.issuer(self.credential.certificate()).unwrap_or_default()) {
+            return Err(SpecChangeError::NotAdmitted);
         }
         if let Subject::Node(node) = entry.subject {
             if store.removal(node).is_some() {
@@ -513,7 +528,7 @@ impl Spec {
         self.replaced.note(hash, self.store.in_slot(&slot));
         let mut outcome = self.store.insert(held);
         self.undo_void_entries(core, now, &mut outcome);
-        if outcome.changes.iter().any(lifts_refusals) {
+        if outcome.are_rolls_changed || outcome.changes.iter().any(lifts_refusals) {
             self.compare_again(0);
         }
         if !core.config.has(Mutant::SkipStore) {
@@ -560,6 +575,9 @@ impl Spec {
             self.verify(signed, entry)?
         };
         if !self.store.may_store(verified.0, entry) && !config.has(Mutant::TrustDemoted) {
+            return Err(SpecRefused::NotEntitled);
+        }
+        if self.store.is_of_stranger(entry, verified.1) {
             return Err(SpecRefused::NotEntitled);
         }
         Ok(verified)

@@ -13,6 +13,7 @@
 //! * After a demotion, the node's earlier certificates count as those of a worker. A certificate of a later promotion
 //!   counts as that of a manager again. After a removal, no certificate of the node permits anything.
 //! * A removed node has no registers.
+//! * While the rotation after the removal of a manager waits, only the nodes on its roll may make changes (`admissions`).
 //! * When a demotion or removal arrives late, registers that its subject has signed after it are deleted. The entries
 //!   that they had replaced come back from this node's memory (`replaced`), or from nodes that still have them.
 //!
@@ -50,11 +51,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::admissions::{Rolls, is_of_roll};
 use crate::node::spec_refused::SpecRefused;
 use crate::record::spec::{
     CLOCK_MS_MAX, CaPhase, CaStep, Hlc, NodeSpec, Slot, SpecEntry, SpecField, SpecKey, SpecValue, Subject, Timestamp,
 };
-use crate::record::{Availability, NodeId, Role};
+use crate::record::{NodeId, Role};
+use crate::reserved::ADMITTED;
 use crate::wire::certificate::Certified;
 use crate::wire::signed_spec::{SignedSpec, SpecVersion, buckets, slot_hash, version_hash};
 
@@ -119,6 +122,8 @@ pub(in crate::node) struct Outcome {
     pub(in crate::node) changes: Vec<EntryChange>,
     /// Other CAs are trusted. A step of a rotation does that also if it arrives after a later step, and never comes into force.
     pub(in crate::node) are_cas_changed: bool,
+    /// Other nodes count.
+    pub(in crate::node) are_rolls_changed: bool,
 }
 
 /// The CAs that spec entries have made trusted, as DER certificates.
@@ -173,6 +178,8 @@ struct Permissions {
     /// The authority entries in force: the last role, the first removal, and the last CA step.
     in_force: BTreeMap<SpecKey, StoredSpec>,
     cas: TrustedCas,
+    /// The first steps of the rotations that have not ended.
+    first_steps: Vec<StoredSpec>,
     /// The last step of a rotation is stored, in force or not. The demotion that puts it in force may be a re-signed entry itself.
     has_rotated: bool,
 }
@@ -191,11 +198,9 @@ impl Permissions {
 
     /// Whether the signer was permitted to make this entry at the time of the entry.
     fn permits(&self, certified: Certified, spec: &SpecEntry) -> bool {
-        let Timestamp { at, signer } = spec.timestamp;
+        let at = spec.timestamp.at;
         let Rights { is_member, is_manager } = self.rights_at(certified, at);
-        let is_own = spec.subject == Subject::Node(signer);
-        let is_pause = matches!(spec.value, SpecValue::Availability(Availability::Pause | Availability::Drain));
-        is_manager || (is_member && is_own && is_pause && at.ms() <= CLOCK_MS_MAX)
+        is_manager || (is_member && spec.is_own_pause() && at.ms() <= CLOCK_MS_MAX)
     }
 
     /// Applies the next authority entry, in order of time.
@@ -207,6 +212,11 @@ impl Permissions {
         }
         if let SpecValue::Ca(step) = &spec.value {
             self.cas.apply(spec.timestamp, step);
+            match step.phase {
+                CaPhase::Trust => self.first_steps.push(stored.clone()),
+                CaPhase::Use => {}
+                CaPhase::Only => self.first_steps.clear(),
+            }
             self.in_force.insert(spec.key(), stored.clone());
         }
         let Subject::Node(node) = spec.subject else { return };
@@ -269,6 +279,9 @@ pub(in crate::node) struct SpecStore {
     /// The times of the entries, with the hashes of their slots.
     by_time: BTreeSet<(Hlc, u64)>,
     permissions: Permissions,
+    rolls: Rolls,
+    /// This node. It keeps its own entries while it is on no roll: a manager may be about to sign for it, and no other node has them.
+    me: Option<NodeId>,
     digest: u128,
     /// The hashes of slots with deletions.
     deletions: BTreeSet<u64>,
@@ -281,6 +294,10 @@ pub(in crate::node) struct SpecStore {
 }
 
 impl SpecStore {
+    pub(in crate::node) fn of(me: NodeId) -> Self {
+        Self { me: Some(me), ..Self::default() }
+    }
+
     // ---- getters -------------------------------------------------------------------------------------------------
 
     /// The entry in force for a key.
@@ -374,6 +391,15 @@ impl SpecStore {
     /// The CAs that spec entries have made trusted.
     pub(in crate::node) const fn cas(&self) -> &TrustedCas {
         &self.permissions.cas
+    }
+
+    pub(in crate::node) const fn rolls(&self) -> &Rolls {
+        &self.rolls
+    }
+
+    /// Whether an entry with a signature under this CA is of another node that does not count.
+    pub(in crate::node) fn is_of_stranger(&self, spec: &SpecEntry, ca: u32) -> bool {
+        self.rolls.refuses(spec, ca) && Some(spec.timestamp.signer) != self.me
     }
 
     /// The stored entries about a node, in force or not.
@@ -491,7 +517,11 @@ impl SpecStore {
         if is_authority_slot(&slot) {
             self.recompute_permissions(&mut outcome);
         } else {
+            let changes_roll = is_of_roll(&spec) && !self.rolls.all().is_empty();
             outcome.changes.push(EntryChange { key: slot.0, old, new: Some(spec) });
+            if changes_roll {
+                self.recompute_permissions(&mut outcome);
+            }
         }
         outcome
     }
@@ -615,14 +645,42 @@ impl SpecStore {
         forgotten
     }
 
-    /// Computes the permissions again from all authority entries. Deletes entries that are void because of it.
-    fn recompute_permissions(&mut self, outcome: &mut Outcome) {
+    /// The permissions that follow from all authority entries.
+    fn replay(&self) -> Permissions {
         let entries = self.by_slot().filter(|(slot, _)| is_authority_slot(slot));
         let mut entries: Vec<_> = entries.map(|(_, stored)| stored).collect();
         entries.sort_by_key(|stored| stored.spec.timestamp);
         let mut permissions = Permissions::default();
         entries.into_iter().for_each(|stored| permissions.apply(stored));
-        let before = std::mem::replace(&mut self.permissions, permissions);
+        permissions
+    }
+
+    fn read_rolls(&self) -> Rolls {
+        let from = (SpecKey { subject: Subject::Cluster, field: SpecField::Register(ADMITTED.to_owned()) }, None);
+        let registers = self.slots.range(from..).filter_map(|(_, hash)| self.by_hash(*hash));
+        let is_valid = |stored: &&StoredSpec| self.permissions.permits(stored.certified, &stored.spec);
+        let registers: Vec<_> = registers.take_while(|stored| is_of_roll(&stored.spec)).filter(is_valid).collect();
+        Rolls::read(&self.permissions.first_steps, &registers)
+    }
+
+    /// Computes the permissions and the rolls again. Deletes entries that are void because of it.
+    fn recompute_permissions(&mut self, outcome: &mut Outcome) {
+        let before = std::mem::take(&mut self.permissions);
+        let rolls_before = std::mem::take(&mut self.rolls);
+        // An entry of a stranger may have made other entries void. It is deleted, or a manager would sign it again under the new CA.
+        loop {
+            self.permissions = self.replay();
+            self.rolls = self.read_rolls();
+            let of_strangers = self.by_slot().filter(|(_, stored)| self.is_of_stranger(&stored.spec, stored.ca));
+            let of_strangers: Vec<_> = of_strangers.map(|(slot, _)| slot.clone()).collect();
+            if of_strangers.is_empty() {
+                break;
+            }
+            for slot in of_strangers {
+                self.remove(slot, None, outcome);
+            }
+        }
+        outcome.are_rolls_changed |= rolls_before != self.rolls;
         outcome.are_cas_changed |= before.cas != self.permissions.cas;
 
         let spec_of = |from: &Permissions, key: &SpecKey| from.in_force.get(key).map(|stored| Arc::clone(&stored.spec));
@@ -653,7 +711,7 @@ mod tests {
 
     use super::*;
     use crate::ca::fixture;
-    use crate::record::ClusterId;
+    use crate::record::{Availability, ClusterId};
 
     const NOW_MS: u64 = 1_780_000_000_000;
 

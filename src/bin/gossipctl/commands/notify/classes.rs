@@ -133,6 +133,7 @@ const TABLE: &[(Source, Class)] = &[
     (Code(F::SpecsFull), Warning(Cluster)),
     (Code(F::CaChanging), Warning(Cluster)),
     (Code(F::ManagerForgotten), Warning(Cluster)),
+    (Code(F::NotAdmitted), Warning(Cluster)),
     (Code(F::GroupsMerged), Warning(Cluster)),
     (Code(F::DataAtRisk), Warning(Cluster)),
     (Code(F::ServiceTrouble), Warning(Cluster)),
