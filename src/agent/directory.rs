@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
@@ -98,6 +99,8 @@ pub(super) struct Directory {
     pub hosts: Names<NodeId>,
     /// The number of endpoints in each state, so that a scrape decodes none.
     pub states: BTreeMap<EndpointState, u32>,
+    /// The source address of the last authentic datagram of each node.
+    pub sources: BTreeMap<NodeId, IpAddr>,
     /// Counts the changes.
     changes: u64,
     /// The last change of the names of each stamp.
@@ -107,9 +110,18 @@ pub(super) struct Directory {
 }
 
 impl Directory {
+    pub(super) fn note_source(&mut self, node: &Node, sender: NodeId, source: IpAddr) {
+        let is_new = self.sources.insert(sender, source).is_none();
+        // Forgotten nodes go whenever the map has doubled, so a new node costs constant time on average.
+        if is_new && self.sources.len().is_power_of_two() {
+            self.sources.retain(|id, _| node.member(*id).is_some());
+        }
+    }
+
     pub(super) fn of(node: &Node) -> Self {
-        let (endpoints, hosts, states) = Default::default();
-        let mut directory = Self { endpoints, hosts, states, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
+        let (endpoints, hosts, states, sources) = Default::default();
+        let mut directory =
+            Self { endpoints, hosts, states, sources, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
         for member in node.members() {
             directory.member_changed(node, None, Some(&member));
         }
@@ -185,7 +197,15 @@ mod tests {
     #[test]
     fn change_raises_the_stamps_of_its_names_and_of_the_names_above_them_only() {
         let (endpoints, hosts, states) = Default::default();
-        let mut directory = Directory { endpoints, hosts, states, changes: 0, stamps: vec![0; STAMPS], own_change: 0 };
+        let mut directory = Directory {
+            endpoints,
+            hosts,
+            states,
+            sources: BTreeMap::new(),
+            changes: 0,
+            stamps: vec![0; STAMPS],
+            own_change: 0,
+        };
         let (owner, id) = (NodeId::from_bytes([1; 16]), EndpointId::from_bytes([2; 16]));
         let name = EndpointName { network: NetworkId::HOST, owner, id };
         let named = |alias: &str| Endpoint { aliases: vec![alias.to_owned()], ..Endpoint::default() };

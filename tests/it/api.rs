@@ -224,6 +224,7 @@ fn openapi_document_lists_all_routes() {
         "/v1/status",
         "/v1/status/profile",
         "/v1/status/services",
+        "/v1/status/sources",
         "/v1/status/volumes",
         "/v1/members",
         "/v1/members/{reference}",

@@ -6,7 +6,8 @@ use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use gossipd_client::api::{
-    ClusterState, Health, HealthQuery, Problem, ProfileStatus, ServicesStatus, StatusReport, VolumesStatus,
+    ClusterState, GossipSource, GossipSources, Health, HealthQuery, Problem, ProfileStatus, ServicesStatus,
+    StatusReport, VolumesStatus,
 };
 
 use super::extract::{Answer, App, Json, Params};
@@ -30,6 +31,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!("/v1/status", get(get_status)))
         .routes(routes!("/v1/status/profile", get(get_profile)))
         .routes(routes!("/v1/status/services", get(get_services_status)))
+        .routes(routes!("/v1/status/sources", get(get_sources)))
         .routes(routes!("/v1/status/volumes", get(get_volumes_status)))
         .routes(routes!("/v1/health", get(health)))
         .routes(routes!("/metrics", get(metrics_text)))
@@ -64,6 +66,16 @@ async fn get_services_status(State(daemon): App) -> Answer<ServicesStatus> {
         }
     }
     Ok(Json(status))
+}
+
+/// The addresses from which the gossip of other nodes arrives.
+#[cfg_attr(test, utoipa::path(get, path = "/v1/status/sources",
+    responses((status = 200, description = "The addresses.", body = GossipSources), openapi::OfSelf)))]
+async fn get_sources(State(daemon): App) -> Json<GossipSources> {
+    let Some(membership) = daemon.membership() else { return Json(GossipSources::default()) };
+    let directory = lock(&membership.core.directory);
+    let sources = directory.sources.iter().map(|(node, address)| GossipSource { node: *node, address: *address });
+    Json(GossipSources { sources: sources.collect() })
 }
 
 /// All troubles of volumes. The finding `volume-trouble` names only the first four.

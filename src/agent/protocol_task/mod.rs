@@ -44,6 +44,7 @@ use self::rpc_client::{RpcClient, Untrusted};
 use super::directory::{Directory, SharedDirectory};
 use super::event_log::EventLog;
 use super::metrics;
+use super::mutex::lock;
 use super::net::kept::Revocations;
 use super::net::tls::Configs;
 use super::net::udp::Udp;
@@ -281,10 +282,12 @@ impl Task {
     fn receive(&mut self, buffer: &mut [u8]) -> bool {
         for _ in 0..DATAGRAMS_PER_TURN {
             match self.udp.try_recv_from(buffer) {
-                Ok((len, _from)) => {
+                Ok((len, from)) => {
                     if let Some(datagram) = buffer.get_mut(..len) {
                         metrics::with_round_trips(self.driver.node_mut(), |node| {
-                            node.handle_datagram(self.clock.now(), datagram)
+                            if let Some(sender) = node.handle_datagram(self.clock.now(), datagram) {
+                                lock(&self.directory).note_source(node, sender, from.ip().to_canonical());
+                            }
                         });
                     }
                 }

@@ -65,8 +65,8 @@ pub use self::spec::{
     UpdateResponse,
 };
 pub use self::status::{
-    ClusterStatus, Finding, FindingCode, FindingPart, ManagerCounts, NodeCounts, ProfileStatus, ProgramReport,
-    Severity, StatusReport, Upgrade,
+    ClusterStatus, Finding, FindingCode, FindingPart, GossipSource, GossipSources, ManagerCounts, NodeCounts,
+    ProfileStatus, ProgramReport, Severity, StatusReport, Upgrade,
 };
 pub use self::time::parse_time;
 pub use crate::record::near::{

@@ -1,7 +1,7 @@
 //! API types of `GET /v1/status`: a summary of the node and its cluster, with findings.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,27 @@ pub struct StatusReport {
     /// Findings, problems first. Empty if all is well. The daemon does not ask other nodes for them; `POST /v1/doctor`
     /// does.
     pub findings: Vec<Finding>,
+}
+
+/// Response of `GET /v1/status/sources`: where the gossip of other nodes comes from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct GossipSources {
+    /// The nodes that this daemon has heard since its start.
+    pub sources: Vec<GossipSource>,
+}
+
+/// The source address of a node's last authenticated datagram. Behind NAT, it may differ from the node's advertised address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct GossipSource {
+    /// Id of the node.
+    pub node: NodeId,
+    /// The source address.
+    #[cfg_attr(feature = "schema", schema(value_type = schema::IpAddress))]
+    pub address: IpAddr,
 }
 
 /// Summary of the cluster, as this node knows it.

@@ -164,6 +164,14 @@ impl Client {
         self.get("/v1/status/volumes").await
     }
 
+    /// Returns the addresses from which the gossip of other nodes arrives.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn gossip_sources(&self) -> Result<crate::api::GossipSources, ClientError> {
+        self.get("/v1/status/sources").await
+    }
+
     /// Lists the nodes that match the filter, at one revision.
     ///
     /// # Errors

@@ -191,7 +191,9 @@ fn sync(peer: &mut Timed, new: &mut Timed) -> u128 {
             }
             for message in messages(from, now) {
                 match message {
-                    Message::Datagram(mut bytes) => to.step("datagram", |node| node.handle_datagram(now, &mut bytes)),
+                    Message::Datagram(mut bytes) => {
+                        to.step("datagram", |node| _ = node.handle_datagram(now, &mut bytes))
+                    }
                     Message::Request(id, request) => {
                         let requester = from.peer();
                         let reply = to.step("request", |node| node.handle_request(now, requester, &request)).unwrap();

@@ -223,14 +223,15 @@ impl Node {
     // ---- datagrams -----------------------------------------------------------------------------------------------
 
     /// Handles a datagram as it was received; it is opened in place. Anything that is not authentic is counted and
-    /// dropped.
-    pub fn handle_datagram(&mut self, now: Now, datagram: &mut [u8]) {
+    /// dropped. Returns the sender of an authentic datagram.
+    pub fn handle_datagram(&mut self, now: Now, datagram: &mut [u8]) -> Option<NodeId> {
         let len = datagram.len();
         if len > self.core.config.datagram_bytes_max {
-            return self.core.stats.count_drop(DropCause::Oversized);
+            self.core.stats.count_drop(DropCause::Oversized);
+            return None;
         }
         let outcome = match self.core.channel.open(datagram) {
-            Ok(opened) => self.handle_payload(now, opened.sender, opened.payload, len),
+            Ok(opened) => self.handle_payload(now, opened.sender, opened.payload, len).map(|()| opened.sender),
             Err(cause) => Err(cause),
         };
         if let Err(cause) = outcome {
@@ -241,6 +242,7 @@ impl Node {
             }
         }
         self.members.schedule_missing_meta(&mut self.core, now);
+        outcome.ok()
     }
 
     fn handle_payload(&mut self, now: Now, sender: NodeId, payload: &[u8], len: usize) -> Result<(), DropCause> {
