@@ -121,6 +121,10 @@ pub(crate) struct NetworkConfig {
     pub(crate) secured: BTreeSet<Subnet>,
     /// UDP port of the tunnels.
     pub(crate) data_path_port: u16,
+    /// The network identifier of the tunnels.
+    pub(crate) vxlan_id: u32,
+    /// The addresses from which the tunnel takes packets.
+    pub(crate) members: BTreeSet<IpAddr>,
     /// The smallest MTU that an overlay network has as its option. It says what the network between the nodes carries, so it holds for all.
     pub(crate) mtu_max: Option<u64>,
     /// The other nodes' subnets, and their tunnel endpoints.
@@ -209,6 +213,8 @@ impl NetworkConfig {
             securable,
             secured,
             data_path_port,
+            vxlan_id,
+            members,
             mtu_max,
             remotes,
             mismatched,
@@ -222,6 +228,7 @@ impl NetworkConfig {
         } = self;
         (*containers == other.separation.own && networks.keys().eq(other.separation.networks.keys()))
             && (*own, *data_path_port, *mtu_max) == (other.own, other.data_path_port, other.mtu_max)
+            && (*vxlan_id, members) == (other.vxlan_id, &other.members)
             && (*is_encrypted, *has_secure_link) == (other.is_encrypted, other.has_secure_link)
             && (securable, secured, remotes) == (&other.securable, &other.secured, &other.remotes)
             && (mismatched, nodes, hosts, kept) == (&other.mismatched, &other.nodes, &other.hosts, &other.kept)

@@ -25,7 +25,7 @@ use gossipd::record::network::Protocol;
 use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, TUNNEL, TUNNELS};
 use super::return_path;
 use super::table::{SUBNETS, Table};
-use super::{names, other_firewalls, separation, unpublished};
+use super::{admission, names, other_firewalls, separation, unpublished};
 use crate::model::net::PublishedPort;
 
 /// Bits of a connection mark. Rules and arguments of programs have them in hexadecimal.
@@ -193,6 +193,7 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     separation::add_rules(&config.separation, &mut table);
     names::add_rules(config, &mut table);
     unpublished::add_rules(config, &mut table);
+    admission::add_rules(config, &mut table);
     let look_up = "ip daddr . meta l4proto . th dport @kept return
         meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published";
     let probe = format!("iifname {TUNNELS} ip daddr @subnets udp dport {}", config.probe_port());
@@ -212,8 +213,12 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     // Only nodes send packets for the tunnels of others: a container could write anything into them.
     let ports = [config.data_path_port, config.clients_port(), config.secure_port()].map(|port| port.to_string());
     let tunnel = format!("udp dport {{ {} }}", ports.join(", "));
-    // Until the other node answers there, these packets wait: TCP sends them again.
-    let secret = format!("oifname \"{TUNNEL}\" ip saddr @secret ip daddr @subnets drop");
+    // Until the other node answers there, these packets wait: TCP sends them again. No node sends them in plain text, so
+    // those that arrive that way are forged.
+    let secret = format!(
+        "oifname \"{TUNNEL}\" ip saddr @secret ip daddr @subnets drop
+        iifname \"{TUNNEL}\" ip saddr @subnets ip daddr @secret drop"
+    );
     let secret = if config.is_encrypted { "" } else { &secret };
     let names = names::address(config);
     // The tunnel takes smaller packets than the tasks and their clients send. Without its route, a packet for a container would leave in
@@ -279,6 +284,8 @@ table inet gossipd_services {
  set itself { type ipv4_addr . ipv4_addr; }
  set keeping { type ipv4_addr; flags interval; }
  set kept { type ipv4_addr . inet_proto . inet_service; elements = { 127.0.0.53 . udp . 53 }; }
+ set members { type ipv4_addr; elements = { 10.130.0.2 }; }
+ set members6 { type ipv6_addr; }
  set nodes { type ipv4_addr; elements = { 10.130.0.1, 10.130.0.2 }; }
  map published { type inet_proto . inet_service : verdict; elements = { tcp . 8080 : goto tcp-8080, udp . 53 : goto udp-53 }; }
  set secret { type ipv4_addr; }
@@ -286,6 +293,11 @@ table inet gossipd_services {
  map services { type ipv4_addr : verdict; elements = { 10.211.0.7 : goto vip-10.211.0.7 }; }
  set subnets { type ipv4_addr; flags interval; elements = { 10.210.1.0/24 }; }
  set with_udp { type ipv4_addr; size 65535; flags dynamic; }
+ chain admission {
+  type filter hook input priority -151;
+  udp dport 4789 @th,96,24 4210 ip saddr != @members drop
+  udp dport 4789 @th,96,24 4210 ip6 saddr != @members6 drop
+ }
  chain entering {
   type filter hook forward priority -149;
   oifname { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } counter name \"entered\"
@@ -300,6 +312,7 @@ table inet gossipd_services {
   ip daddr @hosts udp dport { 4789, 4788, 4791 } drop
   iifname \"gossipd0\" ip daddr @subnets udp dport { 4789, 4788, 4791 } drop
   oifname \"gossipdtun0\" ip saddr @secret ip daddr @subnets drop
+  iifname \"gossipdtun0\" ip saddr @subnets ip daddr @secret drop
   iifname \"gossipd0\" ip daddr @subnets oifname != { \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" } drop
   ct state established,related accept
   ip daddr 192.0.0.53 goto names
@@ -466,6 +479,8 @@ table inet gossipd_services {
             kept: [([127, 0, 0, 53].into(), (Protocol::Udp, 53))].into(),
             has_containers: true,
             data_path_port: 4789,
+            vxlan_id: 4210,
+            members: [[10, 130, 0, 2].into()].into(),
             ..NetworkConfig::default()
         };
         assert_eq!(table(&config).whole(), RULES);

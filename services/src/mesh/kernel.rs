@@ -41,12 +41,12 @@ pub(super) struct Kernel {
 }
 
 impl Kernel {
-    pub(super) fn new(vxlan_id: u32, local: Local, veths: watch::Receiver<Veths>) -> Self {
+    pub(super) fn new(local: Local, veths: watch::Receiver<Veths>) -> Self {
         Self {
             applied: None,
             ruleset: Ruleset::default(),
             sweeps: Sweeps::new(),
-            upkeep: Upkeep::new(vxlan_id, local),
+            upkeep: Upkeep::new(local),
             veths,
             with_hairpin: None,
             generation: None,

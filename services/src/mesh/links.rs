@@ -204,7 +204,8 @@ pub(crate) fn ensure_bridge(subnet: Subnet, fixed: &str) -> Result<String> {
 /// Creates or updates the devices that lead to other nodes. A device that fails does not hold back the other.
 ///
 /// Returns the largest packet that all of them take, and the first error: `ip` fails, or a device of another program has the name.
-pub(crate) fn ensure_tunnels(config: &NetworkConfig, id: u32, subnet: Subnet, underlay: Underlay) -> (u64, Result<()>) {
+pub(crate) fn ensure_tunnels(config: &NetworkConfig, subnet: Subnet, underlay: Underlay) -> (u64, Result<()>) {
+    let id = config.vxlan_id;
     let mtu = tunnel_mtu(underlay, config.is_encrypted).min(config.mtu_max.unwrap_or(u64::MAX));
     let outer = if config.is_encrypted {
         wireguard::ensure(TUNNEL).map(drop)

@@ -17,6 +17,7 @@
 //! | [`firewall`] | published ports and virtual addresses, in nftables |
 //! | [`containers`], [`addresses`] | the containers of all nodes, by network |
 //! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
+//! | [`admission`] | only members enter the tunnel |
 //! | [`unpublished`] | closes the other ports of containers |
 //! | [`names`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
@@ -56,6 +57,7 @@
 //! `containers`. If tasks of other nodes have it, also change `update` in `computed`, and the random changes of its test.
 
 mod addresses;
+mod admission;
 mod computed;
 mod config;
 mod confirmations;
@@ -110,6 +112,7 @@ use gossipd_core::reserved::{ADDRESSES_LABEL, GATEWAY, KEY_LABEL};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use self::admission::Sources;
 use self::computed::{Computed, Own};
 use self::config::{NetworkConfig, TUNNEL};
 use self::confirmations::Confirmations;
@@ -167,6 +170,7 @@ struct Agent {
     shared: Shared,
     surroundings: Surroundings,
     silent_nodes: SilentNodes,
+    sources: Sources,
     secure_link: SecureLink,
     keys: wireguard::Keys,
     kernel: Kernel,
@@ -236,7 +240,8 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
                 due = Instant::now();
             }
         }
-        let is_due = due <= Instant::now();
+        let has_new_sources = agent.sources.refresh(&agent.shared.client, &agent.shared.tables).await;
+        let is_due = has_new_sources || due <= Instant::now();
         if is_due {
             due = Instant::now() + CHECK_INTERVAL;
         }
@@ -320,9 +325,10 @@ impl Agent {
         Self {
             surroundings: Surroundings::new(),
             silent_nodes: SilentNodes::default(),
+            sources: Sources::default(),
             secure_link: SecureLink::new(args.encrypted),
             keys: wireguard::Keys::default(),
-            kernel: Kernel::new(args.vxlan_id, shared.local.clone(), veths),
+            kernel: Kernel::new(shared.local.clone(), veths),
             computed: Computed::default(),
             port_owners: PortOwners::load(&args.state_dir),
             in_force: None,
@@ -489,6 +495,8 @@ impl Agent {
         self.secure_link.find_answers(&remotes);
         let settings = Settings {
             data_path_port: self.args.data_path_port,
+            vxlan_id: self.args.vxlan_id,
+            sources: self.sources.known.clone(),
             has_containers: self.shared.docker.is_some(),
             keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),

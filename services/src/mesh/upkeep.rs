@@ -104,14 +104,13 @@ pub(super) struct Upkeep {
 
 /// What the worker for links knows.
 struct Links {
-    vxlan_id: u32,
     local: Local,
     hardware: String,
 }
 
 impl Upkeep {
-    pub(super) fn new(vxlan_id: u32, local: Local) -> Self {
-        let mut own = Links { vxlan_id, local, hardware: String::new() };
+    pub(super) fn new(local: Local) -> Self {
+        let mut own = Links { local, hardware: String::new() };
         let (mut other_firewalls, mut unread) = (OtherFirewalls::default(), LastError::default());
         Self {
             iptables: Worker::new(|config: Arc<NetworkConfig>| {
@@ -257,7 +256,7 @@ impl Links {
     fn apply(&mut self, config: &NetworkConfig, own: Place, daemon: Option<Daemon>) -> Result<()> {
         let mut done = links::ensure_bridge(own.subnet, &self.hardware).map(|hardware| self.hardware = hardware);
         done = done.and(Underlay::find(own.address, daemon).and_then(|underlay| {
-            let (mtu, tunnels) = links::ensure_tunnels(config, self.vxlan_id, own.subnet, underlay);
+            let (mtu, tunnels) = links::ensure_tunnels(config, own.subnet, underlay);
             self.local.set_tunnel_mtu(mtu);
             tunnels
         }));

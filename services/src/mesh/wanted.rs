@@ -85,6 +85,9 @@ type Tiers<'a> = BTreeMap<Traffic, Vec<Candidate<'a>>>;
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
     pub(crate) data_path_port: u16,
+    pub(crate) vxlan_id: u32,
+    /// See [`Sources`](super::admission::Sources).
+    pub(crate) sources: BTreeMap<NodeId, IpAddr>,
     pub(crate) has_containers: bool,
     pub(crate) keeps_former_names_address: bool,
     pub(crate) mtu_max: Option<u64>,
@@ -351,6 +354,20 @@ impl Inputs<'_> {
         self.key(node).is_some() == self.is_encrypted
     }
 
+    /// All addresses of the nodes that have a route, whatever their status is.
+    fn senders(&self, others: &BTreeMap<NodeId, Place>, sources: &BTreeMap<NodeId, IpAddr>) -> BTreeSet<IpAddr> {
+        let mut senders = BTreeSet::new();
+        for (node, place) in others.iter().filter(|(node, _)| self.is_matched(**node)) {
+            let told = self.gateway(*node).and_then(|gateway| gateway.labels.get(ADDRESSES_LABEL));
+            senders
+                .extend(told.into_iter().flat_map(|all| all.split(',')).filter_map(|one| one.parse::<IpAddr>().ok()));
+            senders.extend(self.members.get(*node).map(|member| member.address.ip()));
+            senders.extend(sources.get(node));
+            senders.insert(place.address);
+        }
+        senders
+    }
+
     /// The other ends of this node's tunnels.
     pub(crate) fn remotes(&self, subnets: &BTreeMap<NodeId, Subnet>) -> BTreeMap<Subnet, Remote> {
         let keeps_clients = |node| self.members.get(node).is_some_and(|member| member.services_agent.is_some());
@@ -367,6 +384,8 @@ impl Inputs<'_> {
     pub(super) fn config(&self, settings: Settings, targets: &mut Targets) -> NetworkConfig {
         let Settings {
             data_path_port,
+            vxlan_id,
+            sources,
             has_containers,
             keeps_former_names_address,
             mtu_max,
@@ -383,6 +402,8 @@ impl Inputs<'_> {
         let mut config = NetworkConfig {
             own,
             data_path_port,
+            vxlan_id,
+            members: self.senders(&others, &sources),
             has_containers,
             keeps_former_names_address,
             has_names_for_host: own.is_some_and(|own| !self.has_name_server_at(own.subnet.gateway())),
@@ -638,6 +659,16 @@ mod tests {
         let remotes: Vec<_> = config.remotes.iter().map(|(subnet, to)| format!("{subnet} {}", to.address)).collect();
         assert_eq!(config.subnet().map(|subnet| subnet.to_string()).as_deref(), Some("10.210.1.0/24"));
         assert_eq!(remotes, ["10.210.2.0/24 10.130.0.2", "10.210.3.0/24 10.130.0.3"]);
+    }
+
+    #[test]
+    fn tunnel_admits_all_addresses_of_nodes_with_a_route_also_while_they_are_down() {
+        let mut cluster = Cluster { statuses: ["ready", "ready", "down"], ..Cluster::new() };
+        cluster.endpoints[1].labels.insert(ADDRESSES_LABEL.to_owned(), "192.168.7.2,nonsense".to_owned());
+        let admitted = |cluster: &Cluster| Vec::from_iter(cluster.config().members.iter().map(ToString::to_string));
+        assert_eq!(admitted(&cluster), ["10.130.0.2", "10.130.0.3", "192.168.7.2"]);
+        cluster.endpoints.remove(1);
+        assert_eq!(admitted(&cluster), ["10.130.0.3"]);
     }
 
     #[test]

@@ -2,10 +2,12 @@
 
 use std::thread;
 
-use crate::cluster::{Host, unmet_requirement, wait_for};
+use crate::admission::hardware;
+use crate::cluster::{Cluster, Host, unmet_requirement, wait_for};
 use crate::engine::{Engine, Swarm, pack};
 use crate::load::{Load, PORT, ROLE_ARGUMENTS, assert_connections_last, assert_no_failure, read_answers};
 use crate::mesh::no_wireguard;
+use crate::pairs::{received, send_frame};
 use crate::skip::skip;
 use crate::three_hosts::{on_three_hosts, wait_for_replicas};
 
@@ -41,6 +43,19 @@ fn wait_for_peers(host: &Host) {
         let peers = host.namespace.sh("wg show gossipdwg0 persistent-keepalive")?;
         if peers.matches("\toff").count() == 2 { Ok(()) } else { Err(peers) }
     });
+}
+
+/// A member's plain packet in the name of a container does not reach a container of the encrypted network.
+fn assert_plain_packets_are_refused(cluster: &Cluster, engine: &Engine<'_>) {
+    let id = engine.run("ps -q --filter name=db");
+    let pid = engine.run(&format!("inspect --format '{{{{.State.Pid}}}}' {id}"));
+    let address = engine.run(&format!("inspect --format '{{{{.NetworkSettings.Networks.gossipd.IPAddress}}}}' {id}"));
+    let target = format!("{address}:80").parse().unwrap();
+    let source = format!("{}.2", cluster.hosts[0].subnet()).parse().unwrap();
+    let (from, before) = (cluster.hosts[0].namespace.pid().to_string(), received(&pid));
+    send_frame(&from, "10.130.0.2:4789".parse().unwrap(), hardware(engine.host), source, target);
+    thread::sleep(std::time::Duration::from_millis(500));
+    assert_eq!(received(&pid), before);
 }
 
 #[test]
@@ -106,6 +121,7 @@ fn network_with_encryption_switches_it_on_without_a_failed_request() {
 
         // From now on, nothing between containers is plain.
         create("db", &format!("--network secret {}", serve("db")));
+        assert_plain_packets_are_refused(cluster, &engines[1]);
         ask_from_another_node(&engines[0], &swarm[0]);
         create("reader", &format!("--network secret {}", ask(&address("db"))));
         assert!(!has_plain_packets(&cluster.hosts[1]));

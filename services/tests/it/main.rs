@@ -14,6 +14,7 @@
 //! | `answers` | filters, logs and errors as programs for Docker expect them; the manual's recipe for old images |
 //! | `rolling` | services while they are updated, scaled and moved |
 //! | `deploys` | the ports, networks and secrets of old and new tasks; logins that are missing or expired |
+//! | `admission` | only members enter the tunnel |
 //! | `encryption` | overlay networks that want encryption |
 //! | `engine_stop` | tasks leave the mesh before their engine stops |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
@@ -47,6 +48,7 @@
 //! | `released` | options and tables of released versions |
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
+mod admission;
 mod answers;
 mod article;
 mod attached;

@@ -72,7 +72,11 @@ pub fn send_frame(pid: &str, node: SocketAddr, hardware: [u8; 6], source: Ipv4Ad
     let network = 4210_u32 << 8;
     let vxlan = [&[8, 0, 0, 0][..], &network.to_be_bytes(), &hardware, &[2, 0, 0, 0, 0, 1, 8, 0], &head, &datagram];
     let frame: String = vxlan.concat().iter().map(|byte| format!("{byte:02x}")).collect();
-    play("send", pid, &[("FROM", "0.0.0.0"), ("TO", &node.to_string()), ("FRAME", &frame)]);
+    play(
+        "send",
+        pid,
+        &[("FROM", if node.is_ipv4() { "0.0.0.0" } else { "::" }), ("TO", &node.to_string()), ("FRAME", &frame)],
+    );
 }
 
 pub(super) fn play_send(source: &str, target: &str, frame: &str) {
