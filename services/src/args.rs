@@ -169,6 +169,9 @@ pub(crate) struct AgentArgs {
     /// Serve Prometheus metrics on this address, such as 10.130.0.1:9947. There is no authentication
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) metrics_listen: Option<SocketAddr>,
+    /// Keep containers apart until the agent runs, and exit. For a boot, before Docker starts
+    #[arg(long, conflicts_with = "cleanup")]
+    pub(crate) close_networks: bool,
     /// Remove everything that the agent has set up on this machine, and exit
     #[arg(long)]
     pub(crate) cleanup: bool,

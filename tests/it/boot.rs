@@ -60,7 +60,7 @@ fn check_services_agent(machine: &Machine) {
         return crate::skip::skip("needs the services agent: cargo test --workspace --test it");
     }
     fs::copy(program, machine.0.path("/usr/bin/gossipctl-service")).unwrap();
-    for unit in ["gossipd-services.service", "gossipd-services-api.socket"] {
+    for unit in ["gossipd-services.service", "gossipd-services-api.socket", "gossipd-services-boot.service"] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("services/deploy").join(unit);
         fs::copy(file, machine.0.path(&format!("/lib/systemd/system/{unit}"))).unwrap();
     }
@@ -78,6 +78,8 @@ fn check_services_agent(machine: &Machine) {
     };
     machine.sh("systemctl start gossipd-services").ok();
     let inode = ask();
+    let boot = machine.sh("systemctl show --property=Result,ActiveState,Before gossipd-services-boot").ok();
+    assert!(["=success", "=active", "docker.service"].iter().all(|text| boot.contains(text)), "{boot}");
     // The daemon passes the calls of other nodes to another socket in that folder.
     machine.sh("setpriv --reuid=gossipd --clear-groups test -x /run/gossipd-services").ok();
     machine.sh("systemctl restart gossipd-services").ok();

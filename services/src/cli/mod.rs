@@ -44,6 +44,7 @@ pub async fn run() -> ExitCode {
     let done = async {
         match command {
             Command::Agent(args) if args.cleanup => cleanup(&socket).await?,
+            Command::Agent(args) if args.close_networks => mesh::close_networks(&args)?,
             Command::Agent(args) => Box::pin(agent::run(&socket, args)).await?,
             Command::Ls => list(&listing(&connect().await?).await?)?,
             Command::Ps { service } => tasks(&listing(&connect().await?).await?, &service)?,

@@ -19,6 +19,7 @@
 //! | [`separation`], [`veths`] | which containers reach each other, and their interfaces |
 //! | [`admission`] | only members enter the tunnel |
 //! | [`unpublished`] | closes the other ports of containers |
+//! | [`boot`] | the rules until the agent runs |
 //! | [`names`] | the way to the name server of containers |
 //! | [`secure_link`] | encryption for overlay networks that want it |
 //! | [`sweeps`], [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
@@ -58,6 +59,7 @@
 
 mod addresses;
 mod admission;
+mod boot;
 mod computed;
 mod config;
 mod confirmations;
@@ -138,6 +140,7 @@ use crate::model::net::Subnet;
 use crate::model::problem::{Kind, Problem};
 use crate::model::protocol::{AGENT_NUMBER, NETWORK};
 
+pub(crate) use self::boot::close_networks;
 pub(crate) use self::kernel::cleanup;
 
 /// Changes within this time are applied together.

@@ -85,8 +85,17 @@ impl Table {
 
     /// The input for `nft -f` that replaces the table, in one transaction.
     pub(super) fn whole(&self) -> String {
+        format!("table {0} {{}}\ndelete table {0}\n{1}", self.name, self.content())
+    }
+
+    /// The input for `nft -f` that creates the table, and fails if it exists.
+    pub(super) fn creation(&self) -> String {
+        format!("create table {}\n{}", self.name, self.content())
+    }
+
+    fn content(&self) -> String {
         let Self { name, counters, .. } = self;
-        let mut text = format!("table {name} {{}}\ndelete table {name}\ntable {name} {{\n");
+        let mut text = format!("table {name} {{\n");
         counters.iter().for_each(|counter| _ = writeln!(text, " counter {counter} {{}}"));
         text.extend(self.sets.iter().map(|(name, set)| set.declare(name, &BTreeMap::new())));
         text.extend(self.chains.iter().map(|(name, rules)| format!(" chain {name} {{\n{rules} }}\n")));

@@ -135,3 +135,42 @@ fn unpublished_ports_stay_closed_without_the_rules_of_docker_also_while_the_agen
         assert!(!machines[1].sh("nft list table inet gossipd_services").contains("chain unpublished"));
     });
 }
+
+#[test]
+fn containers_that_start_before_the_agent_reach_only_published_ports_and_other_machines() {
+    on_three_machines(present_programs(), |machines| {
+        make_unprotected(&mut machines[0]);
+        for (name, network, ports) in [("wiki", "office", "--publish 8083:80"), ("guest", "guests", "")] {
+            machines[0].swarm.docker(&format!("network create --driver overlay --attachable {network}"));
+            let options = format!("--name {name} --restart always --stop-signal KILL --network {network} {ports}");
+            machines[0].swarm.docker(&format!("run --detach {options} {SERVER}"));
+        }
+        machines[2].engine.run(&format!("run --detach --publish 8084:80 {SERVER}"));
+        let close = format!("{} agent --close-networks", machines[0].host.program("gossipctl-service"));
+        let tables = |machine: &Machine<'_>| machine.sh("nft -a list tables | grep gossipd; nft -a list chains bridge");
+        let before = tables(&machines[0]);
+        machines[0].sh(&close);
+        assert_eq!(tables(&machines[0]), before, "the tables of the agent stay");
+
+        machines[0].swarm.agent = None;
+        machines[0].engine.stop();
+        machines[0].sh(&format!("nft flush ruleset; ip link del gossipd0; ip link del gossipdtun0; {close}"));
+        machines[0].engine.restart();
+        let [booted, _, neighbour] = &*machines else { unreachable!() };
+        let node = hosts::v4(1);
+        wait_for("the published port", || neighbour.host.namespace.sh(&get(&format!("{node}:8083"))));
+        let outside = get(&format!("{}:8084", hosts::v4(3)));
+        wait_for("another machine", || booted.engine.try_run(&format!("exec guest {outside}")));
+        booted.sh("iptables -F FORWARD; iptables -P FORWARD ACCEPT; iptables -t raw -F");
+        let wiki = booted.engine.run("inspect --format {{.NetworkSettings.Networks.gossipd.IPAddress}} wiki");
+        neighbour.sh(&format!("ip route add {wiki} via {node}"));
+        assert!(is_served(booted, "host", &wiki));
+        assert!(!is_served(booted, "guest", &wiki) && !is_served(neighbour, "host", &wiki));
+
+        machines[0].swarm.restart();
+        let ask = "run --rm --network office small timeout 2 /bin/busybox wget -qO- http://wiki/";
+        let swarm = &machines[0].swarm;
+        wait_for("the wiki's own network", || swarm.host.namespace.sh(&format!("{} {ask}", swarm.command())));
+        assert!(!is_served(&machines[0], "guest", &wiki));
+    });
+}
