@@ -132,6 +132,16 @@ impl Drill<'_> {
             let answer = self.machines[SPARE - 1].run(&format!("curl -sS --max-time 1 http://{address}:5000/v2/"));
             assert!(answer.is_err(), "{address}: {answer:?}");
         }
+
+        // The tasks of `site` are in no network, and one of them runs beside the registry.
+        let container = |name: &str| format!("$(docker ps -q --filter name={name}. | head -n 1)");
+        let format = "{{.NetworkSettings.Networks.gossipd.IPAddress}}";
+        let address = self.run(3, &format!("docker inspect --format '{format}' {}", container("registry")));
+        let url = format!("http://{}:5000/v2/", address.trim());
+        self.run(3, &format!("curl -fsS {url}"));
+        let of_task =
+            format!("nsenter --net --target $(docker inspect --format '{{{{.State.Pid}}}}' {})", container("site"));
+        self.run(3, &format!("{of_task} true; ! {of_task} curl -sS --max-time 2 {url}"));
     }
 
     fn deploy_from_ci(&self) {
