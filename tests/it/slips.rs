@@ -137,6 +137,26 @@ fn endpoint_add_warns_of_a_monitor_label_without_effect() {
 }
 
 #[test]
+fn endpoint_add_takes_a_share_of_a_docker_services_port_only_by_force_and_status_names_it() {
+    let node = Node::started("one");
+    node.init();
+    let run = |line: &str| node.ctl(&line.split(' ').collect::<Vec<_>>());
+    run("endpoint set --network host --service shop --task shop.1 --address 10.0.0.5/24 --publish 8080:80 --label gossipd.task={}").ok();
+    assert!(!run("status").stdout.contains("Shared:"));
+    let code = run("status").code;
+
+    run("endpoint add old --publish 8080:81").fails(1, &["Docker service shop", "8080/tcp", "--force"]);
+    run("endpoint add old --publish 8080:81 -- true").fails(1, &["--force"]);
+    run("endpoint add other --publish 8080:81/udp").ok();
+    run("endpoint add old --publish 8080:81 --force").ok();
+    run("endpoint add old --publish 8080:81").ok();
+    run("endpoint add third --publish 8080:83").fails(1, &["--force"]);
+    let status = run("status");
+    assert!(status.stdout.contains("8080/tcp of the Docker service shop also leads to old\n"), "{status:?}");
+    assert_eq!(status.code, code);
+}
+
+#[test]
 fn entries_of_the_history_have_the_fields_that_openapi_requires() {
     let node = Node::started("one");
     node.init();

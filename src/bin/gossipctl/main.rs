@@ -16,6 +16,7 @@
 //! | `question` | the messages between `ask` and `answer` |
 //! | `resolver` | whether this machine resolves the cluster's names |
 //! | `loopback` | whether a registered server listens on loopback only |
+//! | `shared_ports` | ports that a Docker service shares with registered endpoints |
 //! | `ufw` | which ports ufw blocks |
 //! | `maintenance` | the turn and the waits of `disable`, `enable`, `drain` and `activate` |
 //! | `overview` | the groups of `--help`, and hints for guessed commands |
@@ -50,6 +51,7 @@ mod question;
 mod resolver;
 mod sentences;
 mod services;
+mod shared_ports;
 mod shell;
 mod template;
 #[cfg(test)]

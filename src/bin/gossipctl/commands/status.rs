@@ -18,7 +18,7 @@ use crate::names::{NAMED_MAX, first_names};
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
 use crate::record::{Availability, Status};
-use crate::{findings, services};
+use crate::{findings, services, shared_ports};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -65,6 +65,8 @@ struct Noted {
     /// Other members that this node reaches over TCP only.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     udp_blocked_nodes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    shared_ports: Vec<String>,
     /// The number of registered services. The JSON lists them.
     #[serde(skip)]
     registered: usize,
@@ -74,11 +76,14 @@ impl Noted {
     async fn ask(client: &Client, services: &ServicesStatus) -> Self {
         // A node in no cluster has no list.
         let members = client.members(&MemberFilter::default()).await.map(|listed| listed.members).unwrap_or_default();
+        let endpoints = client.endpoints(&EndpointFilter::default()).await.map(|listed| listed.endpoints);
+        let endpoints = endpoints.unwrap_or_default();
         let names = |fits: fn(&Member) -> bool| {
             let fitting = members.iter().filter(|member| member.status != Status::Left && fits(member));
             fitting.map(|member| member.hostname.clone().unwrap_or_else(|| member.id.to_string())).collect()
         };
         Self {
+            shared_ports: shared_ports::describe(&endpoints),
             registered: services.registered.as_ref().map_or(0, Vec::len),
             drained_nodes: names(|member| member.availability == Some(Availability::Drain)),
             udp_blocked_nodes: names(|member| {
@@ -172,6 +177,9 @@ fn text(report: &StatusReport, is_locked: bool, disabled: &[String], noted: &Not
     if !noted.udp_blocked_nodes.is_empty() {
         let names = first_names(&noted.udp_blocked_nodes, NAMED_MAX);
         line("TCP only:", &format!("{names} (udp-blocked; 'gossipctl doctor' finds the cause)"));
+    }
+    for port in &noted.shared_ports {
+        line("Shared:", port);
     }
     if !disabled.is_empty() {
         line("Disabled:", &format!("{} (until 'gossipctl endpoint enable NAME')", disabled.join(", ")));

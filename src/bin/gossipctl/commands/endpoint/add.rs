@@ -40,7 +40,7 @@ use crate::options::{TrafficArgs, WaitArgs, address, duration, key_value, publis
 use crate::output::{Exit, Failure, Outcome, warn};
 use crate::record::dns_problem;
 use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK, Protocol};
-use crate::ufw;
+use crate::{shared_ports, ufw};
 
 /// Pause before a lost lease is taken again.
 const LEASE_PAUSE: Duration = Duration::from_millis(500);
@@ -74,6 +74,9 @@ pub(crate) struct AddArgs {
     /// them
     #[arg(long, value_name = "PORT", value_parser = published_port)]
     publish: Vec<Port>,
+    /// Publish a port although a Docker service has it. Both then share its requests
+    #[arg(long, requires = "publish")]
+    force: bool,
     /// Network, by name or id
     #[arg(long, value_name = "NETWORK", default_value = HOST_NETWORK)]
     network: String,
@@ -187,6 +190,9 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         warn(&warning);
     }
     let client = Client::connect(socket).await?;
+    if !args.force {
+        shared_ports::refuse_new(&client, service, publish).await?;
+    }
     if command.is_empty() && check_command.is_none() {
         let replaced = replaced_ports(&client, network, &spec).await;
         let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
