@@ -13,8 +13,12 @@ use crate::package::{CHANGED_DIRS, PACKAGE, PROGRAMS};
 use crate::sandbox::{DROPLET, Sandbox, can_use_namespaces, has_programs};
 
 const USER_DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/cloud-init/user-data.yaml");
-/// Replaces `systemctl restart gossipd`: runs the daemon as its user, with the unit's directories.
+/// Replaces `systemctl restart gossipd`: runs the daemon as its user, with the unit's directories. Of the unit for the metadata
+/// address, it runs the command.
 const SYSTEMCTL: &str = "#!/bin/sh
+if [ \"$*\" = 'enable --now gossipd-metadata' ]; then
+  exec $(sed -n 's/^ExecStart=//p' /etc/systemd/system/gossipd-metadata.service)
+fi
 [ \"$*\" = 'restart gossipd' ] || exit 1
 install -d -o gossipd -g gossipd -m 700 /var/lib/gossipd
 install -d -o gossipd -g gossipd -m 755 /run/gossipd
@@ -184,6 +188,52 @@ fn droplet_joins_the_cluster_at_first_boot() {
     assert!(!fs::read_to_string(&droplet.env).unwrap().contains(&token));
     assert_eq!(droplet.run().ok(), "gossipd-droplet: this node is in a cluster already\n");
     assert_eq!(sandbox.sh("cat /etc/gossipd/join-token").ok().trim(), token, "a worker may have to join again");
+}
+
+/// The namespace `public` of the sandbox plays the metadata service, and a further namespace a container.
+const METADATA_MOCK: &str = "
+ip -n public addr add 169.254.169.254/32 dev lo
+ip -n public route add default via 198.51.100.2
+ip netns add container
+ip link add docker0 up type veth peer name eth0 netns container
+ip addr add 172.17.0.1/16 dev docker0
+ip -n container addr add 172.17.0.2/16 dev eth0
+ip -n container link set eth0 up
+ip -n container route add default via 172.17.0.1
+iptables -I FORWARD -j ACCEPT";
+
+#[test]
+#[ignore = "needs root and tools"]
+fn token_in_the_user_data_closes_the_metadata_address_for_containers_unless_a_variable_opens_it() {
+    if !can_use_namespaces(&[PROGRAMS, &["ufw", "apt-get", "nft", "bash", "systemd-analyze"]].concat()) {
+        return;
+    }
+    for (variable, opens, is_closed) in [("TOKEN", "", true), ("TOKEN", "yes", false), ("TOKEN_FILE", "", false)] {
+        let droplet = Droplet::new();
+        let sandbox = &droplet.sandbox;
+        let manager = manager_beside(sandbox);
+        let token = manager.token("worker");
+        fs::write(sandbox.path("/root/token"), &token).unwrap();
+        droplet.set("GOSSIPD_PACKAGE", PACKAGE.1.to_str().unwrap());
+        droplet.set("GOSSIPD_SEEDS", "10.130.27.1");
+        droplet.set(&format!("GOSSIPD_JOIN_{variable}"), if variable == "TOKEN" { &token } else { "/root/token" });
+        droplet.set("GOSSIPD_CONTAINERS_READ_METADATA", opens);
+        let output = droplet.run();
+        assert_eq!(output.code, 0, "{output:#?}");
+
+        sandbox.sh(METADATA_MOCK).ok();
+        let listen = |port| std::net::TcpListener::bind(("169.254.169.254", port)).unwrap();
+        let _mock = sandbox.at(Some("public"), || [80, 53].map(listen));
+        let connects = |from: &str, port: u16| {
+            sandbox.sh(&format!("{from} timeout 5 bash -c ': </dev/tcp/169.254.169.254/{port}'")).code == 0
+        };
+        let container = "ip netns exec container";
+        assert!(connects("", 80) && connects(container, 53));
+        assert_eq!(connects(container, 80), !is_closed, "{variable} {opens}");
+        if is_closed {
+            sandbox.sh("systemd-analyze verify --man=no /etc/systemd/system/gossipd-metadata.service 2>&1").ok();
+        }
+    }
 }
 
 #[test]
