@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use gossipd_core::dns::{Code, Data, Outcome, Query, Transport, outcome};
-use gossipd_core::reserved::{SERVICES, TASK_LABEL, hidden};
+use gossipd_core::reserved::{SERVICES, Sealed, TASK_LABEL, hidden};
 
 use crate::cluster::pasts;
 use crate::dns::answer::answer;
@@ -61,6 +61,7 @@ pub fn parse_any(data: &[u8]) {
     assert!(flow::parse_part(data).unwrap_or_default().0.len() <= data.len());
     Device::parse(data);
     let Ok(text) = std::str::from_utf8(data) else { return };
+    assert_eq!(Sealed::parse(&Sealed::parse(text).to_string()), Sealed::parse(text));
     let spec = serde_json::from_str(text).unwrap_or_default();
     let (present, findings) = stored::service(&spec);
     assert!(findings.check().is_err() || stored::stored(&present) == present);

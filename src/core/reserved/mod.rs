@@ -10,6 +10,7 @@
 //! | `calls` | the requests on the socket of a services agent, and their answers |
 //! | `reports` | the kinds of problems that the services agent reports |
 //! | `links` | the network devices of the services agent |
+//! | `tunnels` | what a services agent says about the encryption of its tunnels |
 //! | `maintenance` | how an endpoint was registered; the notes and marks of endpoints that are out for maintenance |
 //! | `failures` | why an endpoint is unhealthy |
 //! | `times` | the grace period of a reboot |
@@ -26,6 +27,7 @@ mod maintenance;
 mod names;
 mod reports;
 mod times;
+mod tunnels;
 mod values;
 
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
@@ -38,4 +40,5 @@ pub use self::maintenance::{
 pub use self::names::*;
 pub use self::reports::ReportKind;
 pub use self::times::{Grace, RebootTimes};
+pub use self::tunnels::{Sealed, TunnelOffer};
 pub use self::values::{Autolock, CertExpiry, LostManager, LostManagers, Register, WrappedKey, prints_what_it_parses};

@@ -147,6 +147,12 @@ names! {
     INNER_KEY_LABEL = "gossipd.wireguard.inner-key", Label, Agent, 3;
     /// Label of [`GATEWAY`], without `--encrypted`: all tunnels of the node have the inner device.
     ENCRYPTS_LABEL = "gossipd.wireguard.encrypts", Label, Agent, 3;
+    /// Label of [`GATEWAY`], without `--encrypted`: whether the node encrypts its tunnels by default, or why not.
+    OFFER_LABEL = "gossipd.wireguard.default", Label, Agent, 12;
+    /// Label of [`GATEWAY`]: the subnets to whose nodes the node sends no plain traffic.
+    SEALED_LABEL = "gossipd.wireguard.sealed", Label, Agent, 12;
+    /// Label of [`GATEWAY`]: which firewall of the node drops the packets inside the tunnel, and the remedy.
+    BLOCKED_LABEL = "gossipd.wireguard.blocked", Label, Agent, 12;
     /// Label of the first [`VOLUMES_TASK_PREFIX`] endpoint: FNV-1a of all pages.
     SUM_LABEL = "gossipd.volumes.sum", Label, Agent, 4;
     /// Label of [`NEEDS`]: hashes with commas between them.
