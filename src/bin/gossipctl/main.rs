@@ -17,6 +17,7 @@
 //! | `resolver` | whether this machine resolves the cluster's names |
 //! | `loopback` | whether a registered server listens on loopback only |
 //! | `shared_ports` | ports that a Docker service shares with registered endpoints |
+//! | `tunnels` | which tunnels of this node are encrypted |
 //! | `ufw` | which ports ufw blocks |
 //! | `maintenance` | the turn and the waits of `disable`, `enable`, `drain` and `activate` |
 //! | `overview` | the groups of `--help`, and hints for guessed commands |
@@ -56,6 +57,7 @@ mod shell;
 mod template;
 #[cfg(test)]
 mod testing;
+mod tunnels;
 mod ufw;
 
 fn main() -> std::process::ExitCode {

@@ -18,6 +18,7 @@ use crate::names::{NAMED_MAX, first_names};
 use crate::options::TextFormat;
 use crate::output::{Failure, Outcome, json};
 use crate::record::{Availability, Status};
+use crate::tunnels::Tunnels;
 use crate::{findings, services, shared_ports};
 
 const EXAMPLES: &str = "\
@@ -67,6 +68,8 @@ struct Noted {
     udp_blocked_nodes: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     shared_ports: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tunnels: Option<Tunnels>,
     /// The number of registered services. The JSON lists them.
     #[serde(skip)]
     registered: usize,
@@ -84,6 +87,7 @@ impl Noted {
         };
         Self {
             shared_ports: shared_ports::describe(&endpoints),
+            tunnels: Tunnels::of(&members, &endpoints),
             registered: services.registered.as_ref().map_or(0, Vec::len),
             drained_nodes: names(|member| member.availability == Some(Availability::Drain)),
             udp_blocked_nodes: names(|member| {
@@ -177,6 +181,9 @@ fn text(report: &StatusReport, is_locked: bool, disabled: &[String], noted: &Not
     if !noted.udp_blocked_nodes.is_empty() {
         let names = first_names(&noted.udp_blocked_nodes, NAMED_MAX);
         line("TCP only:", &format!("{names} (udp-blocked; 'gossipctl doctor' finds the cause)"));
+    }
+    for (name, text) in noted.tunnels.iter().flat_map(Tunnels::lines) {
+        line(name, &text);
     }
     for port in &noted.shared_ports {
         line("Shared:", port);
