@@ -160,11 +160,11 @@ def cloud_init(lab: Lab) -> None:
 
 
 def services(lab: Lab) -> None:
-    """the services agent, with a plain and an encrypted network"""
+    """the services agent, with a default and an encrypted network"""
 
     def install(machine: Machine) -> None:
         machine.put(next(lab.packages.glob("gossipd-services_*_amd64.deb")), "new")
-        machine.sh(f"""echo OPTIONS=--docker-api /run/gossipd-docker.sock >/etc/default/gossipd-services
+        machine.sh(f"""echo OPTIONS=--plain-tunnels --docker-api /run/gossipd-docker.sock >/etc/default/gossipd-services
             apt-get install -qy ./new/gossipd-services_*.deb\n{IMAGE}""")
 
     on_each(lab.both, install)
@@ -178,6 +178,10 @@ def services(lab: Lab) -> None:
         eventually(lambda: lab.one.expect(fetch("far"), "page of far"))
     if b"page of far" not in seen:
         raise Failure("the page did not pass the tunnel")
+    script = "sed -i 's/--plain-tunnels //' /etc/default/gossipd-services; systemctl restart gossipd-services"
+    with no_request_fails(lab.one, PORTS["far"], "page of far"):
+        on_each(lab.both, lambda machine: machine.sh(script))
+        check_default_encryption(lab)
     lab.one.sh(f"""{DOCKER} network create --driver overlay --opt encrypted safe
         {CREATE} --name vault {on_two} --network safe --publish 8082:80 tools serve vault
         {DOCKER} service update --detach --network-add safe probe""")
@@ -191,6 +195,33 @@ def check_secret(lab: Lab, request: Callable[[], None]) -> None:
         request()
     if b"page of" in seen:
         raise Failure("a page went between the machines in plain text")
+
+
+def check_default_encryption(lab: Lab) -> None:
+    on_each(lab.both, lambda machine: eventually(lambda: machine.expect("gossipctl status", "1 of 1 encrypted\n")))
+    check_secret(lab, lambda: eventually(lambda: lab.one.expect(fetch("far"), "page of far")))
+
+
+def clock_goes_back(lab: Lab) -> None:
+    """swarm2 boots with a clock that has gone back, while the agent of swarm1 is stopped; nothing is plain"""
+    # swarm1 remembers the time of the last handshake that swarm2 has begun.
+    lab.two.sh("date --set '+20 minutes'; ip link del gossipdwg0")
+    eventually(lambda: lab.two.expect("ip route show dev gossipdwg0", "/24"))
+    check_cluster(lab)
+    lab.one.sh("systemctl stop gossipd-services-api.socket gossipd-services")
+    lab.two.cut_power()
+
+    def boot() -> None:
+        lab.two.switch_on()
+        address = lab.one.sh("ip -4 -br address show gossipd0").split()[2].split("/")[0]
+        eventually(lambda: lab.two.sh(f"ip route get {address} | grep gossipdwg0; busybox ping -c 1 -W 5 {address}"))
+        eventually(lambda: lab.two.expect("curl -fsS -m 5 localhost:8080", "page of everywhere"))
+
+    check_secret(lab, boot)
+    lab.two.expect("systemctl is-active gossipd-services-boot gossipd-metadata; nft list tables", "gossipd_metadata")
+    lab.one.sh("systemctl start gossipd-services")
+    check_cluster(lab)
+    check_default_encryption(lab)
 
 
 def changes_of_the_host(lab: Lab) -> None:
@@ -318,6 +349,7 @@ def upgrade(lab: Lab) -> None:
     on_each(lab.both, lambda machine: machine.sh("systemctl is-active gossipd-shutdown"))
     replace_tasks(lab)
     check_cluster(lab)
+    check_default_encryption(lab)
 
 
 def option_encrypted(lab: Lab) -> None:
@@ -335,6 +367,7 @@ STEPS = [
     changes_of_the_host,
     database_and_reboot,
     power_cut,
+    clock_goes_back,
     way_back,
     upgrade,
     option_encrypted,

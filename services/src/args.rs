@@ -128,6 +128,7 @@ pub(crate) struct UseArgs {
 }
 
 /// Options of `agent`.
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
 #[derive(clap::Args, Debug, Clone)]
 pub(crate) struct AgentArgs {
     /// Addresses for the overlay subnets, one /24 for each node. All nodes need the same
@@ -142,9 +143,12 @@ pub(crate) struct AgentArgs {
     /// UDP port of the tunnels. All nodes need the same
     #[arg(long, value_name = "PORT", default_value_t = DATA_PATH_PORT)]
     pub(crate) data_path_port: u16,
-    /// Encrypt the traffic between tasks on different nodes with WireGuard. All nodes need the same
+    /// Demand encryption: the tunnel itself is WireGuard, and no pair of nodes is ever plain. All nodes need the same
     #[arg(long)]
     pub(crate) encrypted: bool,
+    /// Do not encrypt the tunnels of this node, unless an overlay network demands it. For networks that are private already
+    #[arg(long, conflicts_with = "encrypted")]
+    pub(crate) plain_tunnels: bool,
     /// Run the services of the cluster as containers of this Docker Engine
     #[arg(long, value_name = "SOCKET", num_args = 0..=1, default_missing_value = "/var/run/docker.sock")]
     pub(crate) docker: Option<PathBuf>,

@@ -43,7 +43,7 @@ pub async fn run() -> ExitCode {
     let connect = || connect(&socket);
     let done = async {
         match command {
-            Command::Agent(args) if args.cleanup => cleanup(&socket).await?,
+            Command::Agent(args) if args.cleanup => cleanup(&socket, &args.state_dir).await?,
             Command::Agent(args) if args.close_networks => mesh::close_networks(&args)?,
             Command::Agent(args) => Box::pin(agent::run(&socket, args)).await?,
             Command::Ls => list(&listing(&connect().await?).await?)?,
@@ -79,8 +79,8 @@ pub async fn run() -> ExitCode {
     }
 }
 
-async fn cleanup(socket: &Path) -> Result<()> {
-    let removed: Vec<_> = mesh::cleanup().iter().map(|what| format!("removed: {what}")).collect();
+async fn cleanup(socket: &Path, state_dir: &Path) -> Result<()> {
+    let removed: Vec<_> = mesh::cleanup(state_dir).iter().map(|what| format!("removed: {what}")).collect();
     match Client::connect(socket).await {
         Ok(client) => drop(client.detach(NETWORK, None).await),
         Err(error) => eprintln!("the subnet stays claimed, because gossipd does not answer: {error}"),

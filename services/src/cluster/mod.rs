@@ -67,7 +67,7 @@ use self::virtual_addresses::VirtualAddresses;
 use crate::host::local::Local;
 use crate::model::attached::Attached;
 use crate::model::document::{Document, FileSpec};
-use crate::model::net::Subnet;
+use crate::model::net::{CONTAINER_MTU, Subnet};
 use crate::model::network::{Membership, NetworkSpec};
 use crate::model::protocol::NETWORK;
 use crate::model::resources::Amounts;
@@ -80,9 +80,6 @@ use crate::model::{equality, placement};
 use crate::planner::plan::Service;
 use crate::planner::service::{Version, add_folders, add_singleton_rules, planned_service};
 use crate::planner::sharing;
-
-/// That of the interfaces of containers.
-const CONTAINER_MTU: u64 = 1_500;
 
 /// Members, endpoints and documents.
 #[derive(Debug, Clone)]

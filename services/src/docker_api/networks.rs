@@ -274,8 +274,8 @@ impl Api {
         let unable = if is_encrypted { self.nodes_without([KEY_LABEL, CAN_ENCRYPT_LABEL], false) } else { Vec::new() };
         if !unable.is_empty() {
             let message = format!(
-                "--opt encrypted needs WireGuard on all nodes: install wireguard-tools, and without WireGuard in the \
-                 kernel wireguard-go, and restart gossipd-services on {}",
+                "--opt encrypted needs WireGuard on all nodes: without WireGuard in the kernel, install \
+                 wireguard-go, and restart gossipd-services on {}",
                 unable.join(", ")
             );
             return Err(refuse(501, message));

@@ -7,10 +7,12 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use anyhow::Result;
+use serde_json::Value;
 use tokio::task::spawn_blocking;
 
 use crate::host::netns;
-use crate::host::tools::{run, run_line};
+use crate::host::tools::{field, rows, run, run_line};
+use crate::model::net::CONTAINER_MTU;
 
 /// Docker's name server in each container.
 pub(crate) const ENGINE_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
@@ -22,6 +24,24 @@ pub(crate) const RULE_TIMEOUT_S: u32 = 60;
 pub(super) async fn limit_packets(namespace: PathBuf, gateway: Ipv4Addr, mtu: u64) -> Result<()> {
     let limit = move || run_line(&format!("ip route replace default via {gateway} mtu {mtu}")).map(drop);
     spawn_blocking(move || netns::inside(&namespace, limit)).await?
+}
+
+/// The same for a container that runs already. A default route that the container has set itself stays.
+pub(crate) async fn refit_packets(namespace: PathBuf, gateway: Ipv4Addr, mtu: u64) -> Result<()> {
+    let refit = move || {
+        let routes = rows("ip -j -4 route show default")?;
+        let Some(route) = routes.first().filter(|route| field(route, "gateway") == Some(&gateway.to_string())) else {
+            return Ok(());
+        };
+        let present = route.pointer("/metrics/0/mtu").and_then(Value::as_u64).unwrap_or(CONTAINER_MTU);
+        let mtu = mtu.min(CONTAINER_MTU);
+        if present == mtu {
+            Ok(())
+        } else {
+            run_line(&format!("ip route replace default via {gateway} mtu {mtu}")).map(drop)
+        }
+    };
+    spawn_blocking(move || netns::inside(&namespace, refit)).await?
 }
 
 /// A set with the protocols of queries, which becomes empty after [`RULE_TIMEOUT_S`].

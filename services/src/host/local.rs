@@ -48,6 +48,13 @@ impl Local {
         *self.tunnel_mtu.borrow()
     }
 
+    /// Waits until the tunnels have another MTU than this one, and returns it.
+    pub(crate) async fn other_tunnel_mtu(&self, known: Option<u64>) -> u64 {
+        let mut mtus = self.tunnel_mtu.subscribe();
+        // The sender lives as long as `self`.
+        mtus.wait_for(|mtu| mtu.is_some() && *mtu != known).await.ok().and_then(|mtu| *mtu).unwrap_or_default()
+    }
+
     /// Returns when the mesh has set up the bridge and the tunnels.
     pub(crate) async fn wait_for_links(&self) {
         // The sender lives as long as `self`.

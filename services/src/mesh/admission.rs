@@ -1,6 +1,7 @@
 //! Who may send packets into the tunnel. VXLAN authenticates nobody, so the table admits only the addresses of nodes that have a route.
 //!
-//! A source address can be forged. Only [encryption](super::secure_link) keeps out a machine that does so.
+//! A source address can be forged. Only encryption keeps out a machine that does so: the table refuses the plain traffic of each
+//! [pair](super::pair) that has signed.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,8 +11,8 @@ use gossipd::client::Client;
 use gossipd::record::NodeId;
 use tokio::time::{Instant, timeout};
 
-use super::config::NetworkConfig;
-use super::table::Table;
+use super::config::{NetworkConfig, TUNNEL};
+use super::table::{SUBNETS, Table};
 use crate::cluster::SharedTables;
 
 /// Interval of asking gossipd for the sources of gossip. Its event stream does not have them.
@@ -55,4 +56,26 @@ pub(super) fn add_rules(config: &NetworkConfig, table: &mut Table) {
     let tunnel = format!("udp dport {} @th,96,24 {}", config.data_path_port, config.vxlan_id);
     let rules = format!("{tunnel} ip saddr != @members drop\n{tunnel} ip6 saddr != @members6 drop");
     table.hook("admission", "filter hook input priority -151", &rules);
+    refuse_plain(config, table);
+}
+
+/// A forged packet can name any sender, so plain traffic passes only in the name of a node that may still send it.
+fn refuse_plain(config: &NetworkConfig, table: &mut Table) {
+    let Some(own) = config.subnet().filter(|_| config.has_secure_link) else { return };
+    let refused = &config.encryption.refused;
+    let plain = config.remotes.keys().filter(|subnet| !refused.contains(subnet));
+    table.set("plain", "ether_addr", plain.map(|subnet| subnet.mac()));
+    table.set("sealed", SUBNETS, refused);
+    // Before it had the WireGuard device, this machine opened connections from the address of its tunnel. Their replies have no other way.
+    let rules = format!(
+        "iifname != \"{TUNNEL}\" accept
+        ip daddr {0} udp dport {1} accept
+        ip daddr {0} ct direction reply accept
+        ip saddr @sealed drop
+        ether saddr @plain accept
+        drop",
+        own.tunnel(),
+        config.secure_port()
+    );
+    table.hook("plain_traffic", "filter hook prerouting priority -160", &rules);
 }

@@ -17,9 +17,9 @@ pub(crate) const TABLE: &str = "gossipd_services";
 pub(crate) const BRIDGE: &str = reserved::BRIDGE_LINK;
 /// The tunnel device.
 pub(crate) const TUNNEL: &str = reserved::TUNNEL_LINK;
-/// The device for packets between containers, if an overlay network wants encryption and the tunnel has none: WireGuard inside the tunnel.
+/// The device for packets between containers, without `--encrypted`: WireGuard inside the tunnel.
 pub(crate) const SECURE: &str = reserved::SECURE_LINK;
-/// The device for packets with the address of a client, if the tunnel is encrypted: it refuses them.
+/// The device for packets with the address of a client, inside the WireGuard device: that one refuses them.
 pub(crate) const CLIENTS: &str = reserved::CLIENTS_LINK;
 /// The devices of this agent, as a list of nftables.
 pub(super) const OWN_LINKS: &str = "{ \"gossipd0\", \"gossipdtun0\", \"gossipdvx0\", \"gossipdwg0\" }";
@@ -106,6 +106,21 @@ impl Separation {
     }
 }
 
+/// What follows from the decisions for all [pairs](super::pair), beside [`NetworkConfig::secured`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Encryption {
+    /// This node encrypts by default.
+    pub(super) is_offered: bool,
+    /// An overlay network has the option `encrypted`.
+    pub(super) is_demanded: bool,
+    /// The subnets of the nodes to which packets of clients go through [`CLIENTS`].
+    pub(super) clients: BTreeSet<Subnet>,
+    /// Those to which this node sends no plain traffic.
+    pub(super) sealed: BTreeSet<Subnet>,
+    /// Those from which it takes none.
+    pub(super) refused: BTreeSet<Subnet>,
+}
+
 /// The network configuration of this machine.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -113,12 +128,13 @@ pub(crate) struct NetworkConfig {
     /// None: this node has no subnet yet.
     pub(crate) own: Option<Place>,
     pub(crate) is_encrypted: bool,
-    /// Whether an overlay network wants encryption, and the tunnel has none.
+    /// Whether this node has the devices [`SECURE`] and [`CLIENTS`] inside its tunnel.
     pub(crate) has_secure_link: bool,
     /// The subnets of running nodes that could have such a link, too.
     pub(crate) securable: BTreeSet<Subnet>,
     /// The subnets to which [`SECURE`] leads: their nodes have answered there.
     pub(crate) secured: BTreeSet<Subnet>,
+    pub(crate) encryption: Encryption,
     /// UDP port of the tunnels.
     pub(crate) data_path_port: u16,
     /// The network identifier of the tunnels.
@@ -175,12 +191,12 @@ impl NetworkConfig {
         self.data_path_port ^ 3
     }
 
-    /// UDP port of the device inside the tunnel, if there is such a device.
-    pub(super) const fn inner_port(&self) -> Option<u16> {
+    /// The devices inside the tunnel, from the outermost on: each as the device through which its packets come, and their UDP port.
+    pub(super) fn inner_ports(&self) -> Vec<(&'static str, u16)> {
         match (self.is_encrypted, self.has_secure_link) {
-            (true, _) => Some(self.clients_port()),
-            (false, true) => Some(self.secure_port()),
-            (false, false) => None,
+            (true, _) => vec![(TUNNEL, self.clients_port())],
+            (false, true) => vec![(TUNNEL, self.secure_port()), (SECURE, self.clients_port())],
+            (false, false) => Vec::new(),
         }
     }
 
@@ -195,6 +211,9 @@ impl NetworkConfig {
             && self.remotes == other.remotes
             && self.has_secure_link == other.has_secure_link
             && self.secured == other.secured
+            && self.encryption.clients == other.encryption.clients
+            && self.encryption.is_offered == other.encryption.is_offered
+            && self.encryption.is_demanded == other.encryption.is_demanded
             && self.mtu_max == other.mtu_max
     }
 
@@ -212,6 +231,7 @@ impl NetworkConfig {
             has_secure_link,
             securable,
             secured,
+            encryption,
             data_path_port,
             vxlan_id,
             members,
@@ -228,7 +248,7 @@ impl NetworkConfig {
         } = self;
         (*containers == other.separation.own && networks.keys().eq(other.separation.networks.keys()))
             && (*own, *data_path_port, *mtu_max) == (other.own, other.data_path_port, other.mtu_max)
-            && (*vxlan_id, members) == (other.vxlan_id, &other.members)
+            && (*vxlan_id, members, encryption) == (other.vxlan_id, &other.members, &other.encryption)
             && (*is_encrypted, *has_secure_link) == (other.is_encrypted, other.has_secure_link)
             && (securable, secured, remotes) == (&other.securable, &other.secured, &other.remotes)
             && (mismatched, nodes, hosts, kept) == (&other.mismatched, &other.nodes, &other.hosts, &other.kept)
@@ -250,11 +270,11 @@ impl NetworkConfig {
         rest
     }
 
-    /// The devices through which packets of other nodes come. Routes move to the first one that has them.
+    /// The devices through which packets of other nodes come.
     pub(super) const fn tunnels(&self) -> &'static [&'static str] {
         match (self.is_encrypted, self.has_secure_link) {
             (true, _) => &[TUNNEL, CLIENTS],
-            (false, true) => &[SECURE, TUNNEL],
+            (false, true) => &[SECURE, CLIENTS, TUNNEL],
             (false, false) => &[TUNNEL],
         }
     }
@@ -270,9 +290,18 @@ impl NetworkConfig {
         self.is_encrypted || self.has_secure_link
     }
 
-    /// The device for packets with the address of a client.
-    pub(super) const fn clients_link(&self) -> &'static str {
-        if self.is_encrypted { CLIENTS } else { TUNNEL }
+    /// The devices that carry packets with the address of a client. All are VXLANs.
+    pub(super) const fn clients_links(&self) -> &'static [&'static str] {
+        match (self.is_encrypted, self.has_secure_link) {
+            (true, _) => &[CLIENTS],
+            (false, true) => &[TUNNEL, CLIENTS],
+            (false, false) => &[TUNNEL],
+        }
+    }
+
+    /// The one of them that leads to the node with a subnet.
+    pub(super) fn clients_link(&self, subnet: Subnet) -> &'static str {
+        if self.is_encrypted || self.encryption.clients.contains(&subnet) { CLIENTS } else { TUNNEL }
     }
 
     /// The subnets of all nodes.

@@ -44,8 +44,9 @@ pub(super) enum Kind {
         port: u16,
         local: Option<IpAddr>,
     },
-    /// That of the kernel, or a device of the kind that `wireguard-go` makes.
     WireGuard,
+    /// The kind that `wireguard-go` makes.
+    Tun,
     Other,
 }
 
@@ -79,7 +80,8 @@ impl Device {
                     local,
                 }
             }
-            Some(b"wireguard\0" | b"tun\0") => Kind::WireGuard,
+            Some(b"wireguard\0") => Kind::WireGuard,
+            Some(b"tun\0") => Kind::Tun,
             _ => Kind::Other,
         };
         let digits = find(attributes, ADDRESS).unwrap_or_default().iter().map(|byte| format!("{byte:02x}"));

@@ -24,7 +24,7 @@ use gossipd::record::network::Protocol;
 
 use super::config::{BRIDGE, Backends, NetworkConfig, OWN_LINKS, SECURE, TABLE, TUNNEL, TUNNELS};
 use super::return_path;
-use super::table::{SUBNETS, Table};
+use super::table::{SUBNETS, Table, list};
 use super::{admission, names, other_firewalls, separation, unpublished};
 use crate::model::net::PublishedPort;
 
@@ -151,9 +151,9 @@ fn add_sources(config: &NetworkConfig, table: &mut Table) {
         oifname \"{BRIDGE}\" ip daddr @guarded return
         ip saddr @hosts goto own_address
         fib saddr type local goto own_address
-        oifname \"{}\" ip daddr @keeping return
+        oifname {} ip daddr @keeping return
         goto own_address",
-        config.clients_link()
+        list(config.clients_links())
     );
     table.hook("postrouting", "nat hook postrouting priority 90", &rules);
 }
@@ -197,10 +197,13 @@ pub(super) fn table(config: &NetworkConfig) -> Table {
     let look_up = "ip daddr . meta l4proto . th dport @kept return
         meta nfproto ipv4 fib daddr type local meta l4proto . th dport vmap @published";
     let probe = format!("iifname {TUNNELS} ip daddr @subnets udp dport {}", config.probe_port());
+    // A service may publish the same port as a device inside the tunnel.
+    let inner = |(link, port)| format!("iifname \"{link}\" ip daddr @subnets udp dport {port} return\n");
+    let inner: String = config.inner_ports().into_iter().map(inner).collect();
     table.hook(
         "prerouting",
         "nat hook prerouting priority -110",
-        &format!("{probe} return\niifname \"{BRIDGE}\" ip daddr vmap @services\n{look_up}"),
+        &format!("{probe} return\n{inner}iifname \"{BRIDGE}\" ip daddr vmap @services\n{look_up}"),
     );
     table.hook("output", "nat hook output priority -110", look_up);
     add_sources(config, &mut table);
@@ -274,6 +277,8 @@ table inet gossipd_services {
  counter admitted {}
  counter wrapped {}
  counter unwrapped {}
+ counter rewrapped {}
+ counter reopened {}
  counter asked {}
  counter delivered {}
  map groups { type ipv4_addr : verdict; }

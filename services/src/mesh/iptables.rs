@@ -12,7 +12,7 @@
 
 use anyhow::Result;
 
-use super::config::{BRIDGE, NetworkConfig, TABLE, TUNNEL};
+use super::config::{BRIDGE, NetworkConfig, TABLE};
 use super::firewall::MARK;
 use super::forward_rules::ForwardRules;
 use crate::host::names_link;
@@ -105,8 +105,8 @@ fn forward_changes(saved: &str, config: &NetworkConfig) -> Vec<String> {
 fn changes(saved: &str, subnet: Subnet, config: &NetworkConfig) -> (Vec<Rule>, Vec<Rule>) {
     let present = parse(saved);
     let mut wanted = Vec::new();
-    if let Some(port) = config.inner_port() {
-        wanted.push(Rule::accept("filter", "INPUT", &format!("-i {TUNNEL} -p udp -m udp --dport {port}")));
+    for (link, port) in config.inner_ports() {
+        wanted.push(Rule::accept("filter", "INPUT", &format!("-i {link} -p udp -m udp --dport {port}")));
     }
     for tunnel in links(config) {
         wanted.push(Rule::accept("raw", "PREROUTING", &format!("-d {subnet} -i {tunnel}")));

@@ -1,6 +1,7 @@
 //! What the kernel has of the configuration, and the steps that change the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Error, Result};
@@ -8,13 +9,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::config::{self, NetworkConfig, Remote};
+use super::links::Mtus;
 use super::ruleset::{self, Ruleset, Written};
 use super::sweeps::Sweeps;
 use super::underlay::Daemon;
 use super::upkeep::{Upkeep, forwards_packets};
 use super::veths::{self, Veths};
 use super::worker::Progress;
-use super::{CHECK_INTERVAL, RETRY, iptables, links, netlink, notices, return_path, separation};
+use super::{CHECK_INTERVAL, RETRY, iptables, keys, links, netlink, notices, return_path, secure_link, separation};
 use crate::host::local::Local;
 use crate::host::names_link;
 use crate::host::tools::{LastError, run_line};
@@ -97,6 +99,20 @@ impl Kernel {
     /// Whether the links do not follow the configuration yet. A pass is due when they do.
     pub(super) const fn changes_links(&self) -> bool {
         self.upkeep.changes_links()
+    }
+
+    /// Whether all links and routes are those of the configuration.
+    pub(super) fn has_all_links(&self) -> bool {
+        self.upkeep.has_all_links()
+    }
+
+    pub(super) const fn mtus(&self) -> Option<Mtus> {
+        self.upkeep.mtus
+    }
+
+    /// Which firewall keeps paths from being encrypted, and the remedy.
+    pub(super) fn blockage(&self) -> Option<String> {
+        self.upkeep.blockage(self.applied.as_ref()?)
     }
 
     /// What keeps clients from tasks although the configuration is in force.
@@ -229,7 +245,7 @@ impl Kernel {
 }
 
 /// Removes everything that the agent has set up on this machine. Returns what was there.
-pub(crate) fn cleanup() -> Vec<String> {
+pub(crate) fn cleanup(state_dir: &Path) -> Vec<String> {
     LastError::default().record(&return_path::remove());
     let mut removed = [links::remove(), names_link::remove()].concat();
     for table in
@@ -240,5 +256,10 @@ pub(crate) fn cleanup() -> Vec<String> {
         }
     }
     removed.extend(iptables::remove().iter().map(|chain| format!("rule in {chain}")));
+    for file in [keys::FILE, secure_link::FILE].map(|name| state_dir.join(name)) {
+        if std::fs::remove_file(&file).is_ok() {
+            removed.push(file.display().to_string());
+        }
+    }
     removed
 }

@@ -1,7 +1,8 @@
 //! The links and routes of the overlay: a bridge for the tasks of this node, and one tunnel device.
 //!
 //! The tunnel device is a VXLAN ([`vxlan`](crate::mesh::vxlan)), or with `--encrypted` a WireGuard device ([`wireguard`]). WireGuard refuses packets
-//! with the address of a client, so these have a VXLAN inside it. Each other node has one route, and in a VXLAN also one forwarding entry and
+//! with the address of a client, so these have a VXLAN inside it. Without that option, both are inside the VXLAN ([`secure_link`](super::secure_link)).
+//! Each other node has one route, and in a VXLAN also one forwarding entry and
 //! one neighbour. They follow from its subnet and its address, so a task that starts or
 //! stops changes nothing here.
 //!
@@ -25,6 +26,8 @@ use crate::model::net::{Pool, Subnet};
 const ADDRESSES_MAX: usize = 100;
 /// Bytes of the headers that VXLAN puts in front of a packet, over IPv4.
 const VXLAN_OVERHEAD: u64 = 50;
+/// QUIC sends packets of this size with don't-fragment, and fails on a path that takes only smaller ones.
+const CLIENT_PACKET_BYTES: u64 = 1_280;
 /// Marks the routes of this agent.
 pub(super) const ROUTE_PROTOCOL: &str = "210";
 
@@ -41,7 +44,7 @@ impl Entries {
     /// What the configuration needs on a device.
     fn wanted(config: &NetworkConfig, link: &str) -> Self {
         let mut wanted = Self::default();
-        let is_vxlan = link == config.clients_link();
+        let is_vxlan = config.clients_links().contains(&link);
         for (subnet, Remote { address, inner_key, .. }) in &config.remotes {
             let via = subnet.tunnel().to_string();
             let is_secured = config.secured.contains(subnet);
@@ -49,7 +52,12 @@ impl Entries {
                 wanted.routes.insert(subnet.to_string(), String::new());
             }
             if is_vxlan {
-                let to = if link == CLIENTS { via.clone() } else { address.to_string() };
+                let to = match link {
+                    CLIENTS if config.is_encrypted => via.clone(),
+                    // The address of the tunnel is the end of the WireGuard device itself.
+                    CLIENTS => subnet.gateway().to_string(),
+                    _ => address.to_string(),
+                };
                 wanted.forwarding.insert(subnet.mac(), to);
                 wanted.neighbours.insert(via.clone(), subnet.mac());
             }
@@ -127,7 +135,11 @@ fn difference(link: &str, have: &Entries, want: &Entries) -> [Vec<String>; 2] {
 /// # Errors
 /// `ip` or `bridge` fails.
 pub(crate) fn ensure_entries(config: &NetworkConfig, link: &str) -> Result<()> {
-    let [bridge, ip] = difference(link, &Entries::read(link)?, &Entries::wanted(config, link));
+    let (mut have, want) = (Entries::read(link)?, Entries::wanted(config, link));
+    // A route that moves is replaced by that of the other device, so no packet is lost.
+    let routed: BTreeSet<_> = config.remotes.keys().map(ToString::to_string).collect();
+    have.routes.retain(|to, _| want.routes.contains_key(to) || !routed.contains(to));
+    let [bridge, ip] = difference(link, &have, &want);
     batch("bridge", &bridge).and(batch("ip", &ip))
 }
 
@@ -201,35 +213,70 @@ pub(crate) fn ensure_bridge(subnet: Subnet, fixed: &str) -> Result<String> {
     Ok(hardware)
 }
 
-/// Creates or updates the devices that lead to other nodes. A device that fails does not hold back the other.
-///
-/// Returns the largest packet that all of them take, and the first error: `ip` fails, or a device of another program has the name.
-pub(crate) fn ensure_tunnels(config: &NetworkConfig, subnet: Subnet, underlay: Underlay) -> (u64, Result<()>) {
-    let id = config.vxlan_id;
-    let mtu = tunnel_mtu(underlay, config.is_encrypted).min(config.mtu_max.unwrap_or(u64::MAX));
-    let outer = if config.is_encrypted {
-        wireguard::ensure(TUNNEL).map(drop)
-    } else {
-        let vxlan = Vxlan { name: TUNNEL, id, port: config.data_path_port, local: underlay.source };
-        wireguard::remove(TUNNEL).and_then(|()| vxlan.ensure(subnet))
-    };
-    let mut done = outer.and_then(|()| set_up(TUNNEL, subnet, mtu));
+/// The largest packets of the devices inside a VXLAN tunnel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mtus {
+    /// That of the tunnel itself.
+    tunnel: u64,
+}
 
-    let (link, overhead, inner) = if config.is_encrypted {
-        let vxlan = Vxlan { name: CLIENTS, id, port: config.clients_port(), local: subnet.tunnel().into() };
-        (CLIENTS, VXLAN_OVERHEAD, vxlan.ensure(subnet))
+impl Mtus {
+    pub(super) fn of(config: &NetworkConfig, underlay: Underlay) -> Self {
+        Self { tunnel: tunnel_mtu(underlay, config.is_encrypted).min(config.mtu_max.unwrap_or(u64::MAX)) }
+    }
+
+    pub(super) const fn containers(self) -> u64 {
+        self.tunnel.saturating_sub(wireguard::overhead(true))
+    }
+
+    pub(super) const fn clients(self) -> u64 {
+        self.containers().saturating_sub(VXLAN_OVERHEAD)
+    }
+
+    pub(super) const fn fit_clients(self) -> bool {
+        self.clients() >= CLIENT_PACKET_BYTES
+    }
+
+    /// The largest packet that takes each path that this node uses or offers.
+    pub(super) fn of_tasks(self, config: &NetworkConfig) -> u64 {
+        match (config.is_encrypted, config.has_secure_link) {
+            (true, _) => self.tunnel.saturating_sub(VXLAN_OVERHEAD),
+            (_, true) if config.encryption.is_offered && self.fit_clients() => self.clients(),
+            (_, true) if config.encryption.is_demanded || !config.secured.is_empty() => self.containers(),
+            _ => self.tunnel,
+        }
+    }
+}
+
+/// Creates or updates the devices that lead to other nodes; [`Keys`](super::keys::Keys) has created that of WireGuard. A device that fails
+/// does not hold back the others.
+///
+/// # Errors
+/// `ip` fails, or a device of another program has the name.
+pub(super) fn ensure_tunnels(config: &NetworkConfig, subnet: Subnet, underlay: Underlay) -> Result<()> {
+    let mtus = Mtus::of(config, underlay);
+    let vxlan = |name, port, local, through| Vxlan { name, id: config.vxlan_id, port, local, through }.ensure(subnet);
+    let mut done = Ok(());
+    if !config.is_encrypted {
+        done = wireguard::remove(TUNNEL).and_then(|()| vxlan(TUNNEL, config.data_path_port, underlay.source, None));
+    }
+    done = done.and_then(|()| set_up(TUNNEL, subnet, mtus.tunnel));
+
+    let (local, through, mtu) = if config.is_encrypted {
+        (subnet.tunnel(), None, mtus.of_tasks(config))
     } else if config.has_secure_link {
-        (SECURE, wireguard::overhead(true), wireguard::ensure(SECURE).map(drop))
+        done = done.and(set_up(SECURE, subnet, mtus.containers()));
+        (subnet.gateway(), Some(SECURE), mtus.clients())
     } else {
-        return (mtu, done);
+        return done;
     };
-    let inner_mtu = mtu.saturating_sub(overhead);
-    done = done.and(inner.and_then(|()| set_up(link, subnet, inner_mtu)));
-    for link in [TUNNEL, link] {
-        // Packets may come through the one, and the route to their source lead to the other.
+    let clients = vxlan(CLIENTS, config.clients_port(), local.into(), through);
+    done = done.and(clients.and_then(|()| set_up(CLIENTS, subnet, mtu)));
+    for link in config.tunnels() {
+        // Packets may come through one, and the route to their source lead to another.
         done = done.and(set_option(link, "rp_filter", "2"));
     }
-    (inner_mtu, done)
+    done
 }
 
 /// Sets up a device through which packets of other nodes come.

@@ -21,7 +21,8 @@
 //! | [`unpublished`] | closes the other ports of containers |
 //! | [`boot`] | the rules until the agent runs |
 //! | [`names`] | the way to the name server of containers |
-//! | [`secure_link`] | encryption for overlay networks that want it |
+//! | [`secure_link`], [`pair`], [`trials`], [`keys`] | encryption: its device, the decision for each pair of nodes (pure), its probes, its key |
+//! | [`packet_sizes`] | running tasks follow the MTU of the tunnels |
 //! | [`sweeps`], [`flow`], [`flows`], [`lost_tasks`] | connections to tasks that are gone |
 //! | [`worker`], [`confirmations`] | work on other threads; when gossipd learns that a change is applied |
 //! | [`return_path`] | replies to clients that have asked another node |
@@ -71,6 +72,7 @@ mod flows;
 mod forward_rules;
 mod iptables;
 mod kernel;
+mod keys;
 mod links;
 mod lost_tasks;
 mod names;
@@ -78,6 +80,8 @@ mod netlink;
 mod nf_tables;
 mod notices;
 mod other_firewalls;
+mod packet_sizes;
+mod pair;
 mod pool;
 pub(crate) mod port_owners;
 mod probes;
@@ -92,6 +96,7 @@ mod table;
 mod targets;
 mod task_changes;
 mod transaction;
+mod trials;
 mod underlay;
 mod unpublished;
 mod upkeep;
@@ -116,9 +121,10 @@ use tokio::time::{Instant, sleep_until};
 
 use self::admission::Sources;
 use self::computed::{Computed, Own};
-use self::config::{NetworkConfig, TUNNEL};
+use self::config::{NetworkConfig, SECURE, TUNNEL};
 use self::confirmations::Confirmations;
 use self::kernel::Kernel;
+use self::keys::Keys;
 use self::port_owners::PortOwners;
 use self::probes::Probes;
 use self::secure_link::SecureLink;
@@ -175,7 +181,9 @@ struct Agent {
     silent_nodes: SilentNodes,
     sources: Sources,
     secure_link: SecureLink,
-    keys: wireguard::Keys,
+    keys: Keys,
+    /// What the last pass has applied changes the labels of this node.
+    has_new_labels: bool,
     kernel: Kernel,
     computed: Computed,
     port_owners: PortOwners,
@@ -218,9 +226,6 @@ enum Step {
 /// # Errors
 /// That of `end`.
 pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<Output = Result<()>>) -> Result<()> {
-    if !args.encrypted {
-        tracing::warn!("traffic between tasks on different nodes is not encrypted: see --encrypted");
-    }
     let mut changes = shared.tables.changes();
     let mut urgent_changes = shared.tables.changes_beside_registers();
     let guard = shared.docker.as_ref().map(|docker| Arc::clone(&docker.guard)).unwrap_or_default();
@@ -281,7 +286,6 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
             }
             needs_pass = agent.kernel.next() => if needs_pass { due = Instant::now() },
             needs_pass = agent.surroundings.next() => if needs_pass { due = Instant::now() },
-            needs_pass = agent.secure_link.next() => if needs_pass { due = Instant::now() },
             Ok(()) = guard_changes.changed() => due = Instant::now(),
             ended = &mut end => return ended,
         }
@@ -323,14 +327,16 @@ impl Agent {
         let (found, veths) = watch::channel(Veths::new());
         if let Some(docker) = &shared.docker {
             tokio::spawn(docker.clone().find_guard());
+            tokio::spawn(packet_sizes::follow(docker.clone(), shared.local.clone()));
             tokio::spawn(veths::follow(docker.clone(), shared.tables.clone(), found));
         }
         Self {
             surroundings: Surroundings::new(),
             silent_nodes: SilentNodes::default(),
             sources: Sources::default(),
-            secure_link: SecureLink::new(args.encrypted),
-            keys: wireguard::Keys::default(),
+            secure_link: SecureLink::new(&args),
+            keys: Keys::new(&args.state_dir),
+            has_new_labels: false,
             kernel: Kernel::new(shared.local.clone(), veths),
             computed: Computed::default(),
             port_owners: PortOwners::load(&args.state_dir),
@@ -352,7 +358,18 @@ impl Agent {
     /// Whether something has changed that the event stream does not tell.
     fn needs_pass(&mut self) -> bool {
         self.surroundings.watch_listeners(|| self.shared.listeners_matter());
-        self.kernel.needs_look() || self.kernel.applied().is_some_and(NetworkConfig::waits_for_answers)
+        // A device has to know its peers first.
+        let has_passed = !self.kernel.changes_links() && self.secure_link.probe();
+        self.kernel.needs_look() | self.has_lost_device() | has_passed | std::mem::take(&mut self.has_new_labels)
+    }
+
+    /// Whether the WireGuard device is gone, as after a crash of `wireguard-go`, or has another key. The next pass sets it up again.
+    fn has_lost_device(&mut self) -> bool {
+        let is_lost = self.keys.refresh(if self.args.encrypted { TUNNEL } else { SECURE }, self.kernel.key());
+        if is_lost {
+            self.kernel.request_comparison();
+        }
+        is_lost
     }
 
     /// Applies news without a whole pass, if it concerns only tasks of other nodes. Returns whether it has done so.
@@ -417,7 +434,7 @@ impl Agent {
         let daemon = cluster
             .map(|cluster| Daemon { advertised: cluster.advertise_addr.ip(), listening: cluster.listen_addr.ip() });
         self.silent_nodes.ask(&self.shared.tables.snapshot().members).await;
-        self.look_at_machine().await;
+        self.look_at_machine(me).await;
         let labels = self.labels(me)?;
         let tables = self.shared.tables.snapshot();
         // The lists may be incomplete again. The next pass follows at once.
@@ -446,11 +463,7 @@ impl Agent {
                 Ok(())
             }
             Step::Claim(_) if self.claim_due.is_some_and(|due| due > Instant::now()) => Ok(()),
-            Step::Claim(subnets) => {
-                // A new key belongs to a new device, which has no peers and no routes yet.
-                self.kernel.request_comparison();
-                self.claim_subnet(me, &subnets, labels).await
-            }
+            Step::Claim(subnets) => self.claim_subnet(me, &subnets, labels).await,
             Step::Apply { mut config, is_partial } => {
                 let guard = self.shared.docker.as_ref().map(|docker| &docker.guard);
                 config.guards_ports =
@@ -467,19 +480,20 @@ impl Agent {
                     self.confirmations.add(revision, self.progress());
                     self.in_force = failed.is_none().then_some(InForce { read, me });
                 }
+                self.has_new_labels = self.labels(me)? != labels;
                 failed.map_or(Ok(()), Err)
             }
         }
     }
 
     /// Brings the routes of other programs and the WireGuard device up to date. Only the first pass waits for lists.
-    async fn look_at_machine(&mut self) {
+    async fn look_at_machine(&mut self, me: NodeId) {
         let is_first = self.kernel.applied().is_none();
         if self.kernel.is_comparison_due() {
             self.surroundings.read_routes(self.args.default_addr_pool, is_first).await;
         }
-        self.keys.refresh(self.kernel.key());
-        self.secure_link.update(&self.shared.tables, &mut self.keys);
+        self.has_lost_device();
+        self.secure_link.update(&self.shared.tables, me, &mut self.keys, self.kernel.mtus());
     }
 
     /// What this node has to do. `labels`: see [`Agent::labels`].
@@ -495,7 +509,7 @@ impl Agent {
             return Step::Claim(subnets);
         }
         let remotes = inputs.remotes(&subnets);
-        self.secure_link.find_answers(&remotes);
+        let (secured, encryption) = self.secure_link.decide(&inputs, &subnets, self.kernel.mtus());
         let settings = Settings {
             data_path_port: self.args.data_path_port,
             vxlan_id: self.args.vxlan_id,
@@ -503,7 +517,8 @@ impl Agent {
             has_containers: self.shared.docker.is_some(),
             keeps_former_names_address: self.keeps_former_names_address,
             mtu_max: tables.overlays.all().filter_map(|network| network.spec.mtu).min(),
-            secured: self.secure_link.answered.clone(),
+            secured,
+            encryption,
             unrouted: self.kernel.unrouted(&remotes),
             unchecked: self.surroundings.unchecked_ports(),
         };
@@ -514,13 +529,12 @@ impl Agent {
 
     /// What the endpoint that claims this node's subnet says of the node.
     fn labels(&mut self, me: NodeId) -> Result<BTreeMap<String, String>> {
-        let has_all = self.kernel.applied().is_some_and(|before| before.has_secure_link && !before.waits_for_answers());
-        let mut labels = self.secure_link.labels(&self.shared.tables, me, has_all);
+        let mut labels = self.secure_link.labels(&self.shared.tables, &self.kernel);
         let told = |label| told(&self.shared.tables, label);
         let addresses = self.surroundings.addresses.clone().or_else(|| told(ADDRESSES_LABEL));
         labels.insert(ADDRESSES_LABEL.to_owned(), addresses.unwrap_or_default());
         if self.args.encrypted {
-            labels.insert(KEY_LABEL.to_owned(), self.keys.ensure(TUNNEL, || told(KEY_LABEL))?);
+            labels.insert(KEY_LABEL.to_owned(), self.keys.ensure(TUNNEL, me, || told(KEY_LABEL))?);
         }
         Ok(labels)
     }

@@ -10,16 +10,17 @@ use std::net::Ipv4Addr;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNEL, TUNNELS};
+use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNELS};
 use super::table::Table;
 use super::{names, netlink};
+use crate::cluster::report::TEXT_CHARS_MAX;
 use crate::host::names_link::LINK;
 use crate::host::tools::{field, run_line};
-use crate::model::problem::{Kind, Problem};
+use crate::model::problem::{Kind, Problem, printable};
 
 /// The counters of all ways.
-pub(super) const COUNTERS: [&str; 8] =
-    ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped", "asked", "delivered"];
+pub(super) const COUNTERS: [&str; 10] =
+    ["entered", "passed", "arrived", "admitted", "wrapped", "unwrapped", "rewrapped", "reopened", "asked", "delivered"];
 /// Packets that have to be dropped, and none of them passed.
 const DROPPED_MIN: u64 = 3;
 
@@ -41,6 +42,8 @@ enum Way {
     FromNodes,
     /// The packets for the device inside the tunnel.
     Inside,
+    /// Those for the device inside that one.
+    Innermost,
     /// The queries of containers for the name server. The agent reports any rule that drops all of these queries, not only a chain's policy.
     ToNames,
 }
@@ -56,23 +59,37 @@ enum Firewall {
 }
 
 impl Way {
-    const ALL: [Self; 4] = [Self::ToTasks, Self::FromNodes, Self::Inside, Self::ToNames];
+    const ALL: [Self; 5] = [Self::ToTasks, Self::FromNodes, Self::Inside, Self::Innermost, Self::ToNames];
 
     /// Before the chains of other programs, and after them.
     const fn counters(self) -> [&'static str; 2] {
-        let [entered, passed, arrived, admitted, wrapped, unwrapped, asked, delivered] = COUNTERS;
+        let [entered, passed, arrived, admitted, wrapped, unwrapped, rewrapped, reopened, asked, delivered] = COUNTERS;
         match self {
             Self::ToTasks => [entered, passed],
             Self::FromNodes => [arrived, admitted],
             Self::Inside => [wrapped, unwrapped],
+            Self::Innermost => [rewrapped, reopened],
             Self::ToNames => [asked, delivered],
+        }
+    }
+
+    const fn is_inside(self) -> bool {
+        matches!(self, Self::Inside | Self::Innermost)
+    }
+
+    /// Whether requests fail without this way. A path that was never encrypted only stays plain.
+    fn is_needed(self, config: &NetworkConfig) -> bool {
+        match self {
+            Self::Inside => config.is_encrypted || config.encryption.is_demanded || !config.secured.is_empty(),
+            Self::Innermost => !config.encryption.refused.is_empty(),
+            Self::ToTasks | Self::FromNodes | Self::ToNames => true,
         }
     }
 
     /// The firewall among the listed chains. The chains of `iptables` have rules of the agent, and those for IPv6 see no such packet.
     fn firewall(self, listed: &Value) -> Option<Firewall> {
         let text = |chain, key| field(chain, key).unwrap_or_default();
-        let hook = if self == Self::Inside { "input" } else { "forward" };
+        let hook = if self.is_inside() { "input" } else { "forward" };
         let is_passed = |chain| text(chain, "hook") == hook && ["ip", "inet"].contains(&text(chain, "family"));
         let mut chains = objects(listed, "chain").filter(|chain| is_passed(*chain) && text(chain, "table") != TABLE);
         let name = |chain| ["family", "table", "name"].map(|key| text(chain, key)).join(" ");
@@ -95,9 +112,9 @@ impl Way {
 
 /// Adds the chains that count.
 pub(super) fn add_counters(config: &NetworkConfig, table: &mut Table) {
-    let [to_tasks, from_nodes, inside, to_names] = Way::ALL.map(Way::counters);
+    let [to_tasks, from_nodes, inside, innermost, to_names] = Way::ALL.map(Way::counters);
     let places = [("entering", "receiving", -149), ("forwarded", "received", 300)];
-    let counters = to_tasks.into_iter().zip(from_nodes).zip(inside).zip(to_names);
+    let counters = to_tasks.into_iter().zip(from_nodes).zip(inside.into_iter().zip(innermost)).zip(to_names);
     for ((forward, input, priority), (((to_tasks, from_nodes), inside), to_names)) in places.into_iter().zip(counters) {
         let rules = format!(
             "oifname {OWN_LINKS} counter name \"{to_tasks}\"
@@ -105,9 +122,10 @@ pub(super) fn add_counters(config: &NetworkConfig, table: &mut Table) {
             oifname \"{LINK}\" counter name \"{to_names}\""
         );
         table.hook(forward, &format!("filter hook forward priority {priority}"), &rules);
-        if let Some(port) = config.inner_port() {
-            let rule = format!("iifname \"{TUNNEL}\" udp dport {port} counter name \"{inside}\"");
-            table.hook(input, &format!("filter hook input priority {priority}"), &rule);
+        let count = |((link, port), name)| format!("iifname \"{link}\" udp dport {port} counter name \"{name}\"\n");
+        let rules: String = config.inner_ports().into_iter().zip([inside.0, inside.1]).map(count).collect();
+        if !rules.is_empty() {
+            table.hook(input, &format!("filter hook input priority {priority}"), &rules);
         }
     }
 }
@@ -164,20 +182,36 @@ impl OtherFirewalls {
 
     /// What is wrong, and how to fix it. A firewall that drops more comes first.
     pub(super) fn finding(&self, config: &NetworkConfig) -> Option<Problem> {
-        let (way, chain) = match self.found.first_key_value()? {
+        self.found.iter().find(|(way, _)| way.is_needed(config)).map(|found| Self::problem(found, config))
+    }
+
+    /// The same for a firewall that keeps paths from being encrypted, in one text.
+    pub(super) fn blockage(&self, config: &NetworkConfig) -> Option<String> {
+        let found = self.found.iter().find(|(way, _)| way.is_inside() && config.has_secure_link)?;
+        let Problem { what, remedy, .. } = Self::problem(found, config);
+        Some(printable(&format!("{what}; {remedy}"), TEXT_CHARS_MAX))
+    }
+
+    fn problem(found: (&Way, &Firewall), config: &NetworkConfig) -> Problem {
+        let (way, chain) = match found {
             (way, Firewall::Chain(chain)) => (way, chain),
-            (_, Firewall::Rule(chains)) => return Some(dropped_queries(chains, names::address(config))),
+            (_, Firewall::Rule(chains)) => return dropped_queries(chains, names::address(config)),
             (_, Firewall::Firewalld) => {
                 let what = "firewalld refuses the packets of other nodes for the tasks of this node";
                 let remedy =
                     "run firewall-cmd --permanent --zone=trusted --add-interface=gossipd+ && firewall-cmd --reload";
-                return Some(Problem::new(Kind::Mesh, what, remedy));
+                return Problem::new(Kind::Mesh, what, remedy);
             }
         };
         let rule = |condition: &str| format!("insert rule {chain} {condition} accept");
-        let (packets, rules, they) = if *way == Way::Inside {
-            let condition = format!("iifname {TUNNEL} udp dport {}", config.inner_port()?);
-            ("the packets inside the tunnel", rule(&condition), "the rule")
+        let (packets, rules, they) = if way.is_inside() {
+            let of_port = |(link, port)| rule(&format!("iifname {link} udp dport {port}"));
+            let rules = Vec::from_iter(config.inner_ports().into_iter().map(of_port));
+            (
+                "the packets inside the tunnel",
+                rules.join("; "),
+                if rules.len() == 1 { "the rule" } else { "both rules" },
+            )
         } else {
             (
                 "all packets to tasks",
@@ -185,11 +219,11 @@ impl OtherFirewalls {
                 "both rules",
             )
         };
-        Some(Problem::new(
+        Problem::new(
             Kind::Mesh,
             format!("the firewall of this node drops {packets}: the policy of the nftables chain '{chain}' is 'drop'"),
             format!("run nft '{rules}', and add {they} to the file from which the firewall is loaded"),
-        ))
+        )
     }
 }
 

@@ -25,7 +25,7 @@ const NODES_OF_ROUND: usize = 4;
 /// Rounds in a row with the same loss that are a finding.
 const LOSSES_MIN: u32 = 3;
 /// Bytes of the headers of IPv4 and UDP.
-const HEADERS: usize = 28;
+pub(super) const HEADERS: usize = 28;
 
 /// What a tunnel has lost in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use serde_json::Value;
 
-use super::config::{BRIDGE, NetworkConfig, TUNNEL};
+use super::config::{BRIDGE, NetworkConfig};
 use super::links::ROUTE_PROTOCOL;
 use super::links::lines;
-use super::table::{SUBNETS, Table};
+use super::table::{SUBNETS, Table, list};
 use crate::host::tools::{batch, field, rows};
 use crate::model::net::Subnet;
 
@@ -45,27 +45,31 @@ fn routing_table(subnet: Subnet) -> String {
 pub(super) fn table(config: &NetworkConfig) -> Table {
     let mut table = Table::new("inet", TABLE, &[]);
     table.set("subnets", SUBNETS, config.subnets());
-    let link = config.clients_link();
+    let links = list(config.clients_links());
     // What a node says about packets of clients, by the node that has sent them.
     let of_nodes = |statement: &str, value: &dyn Fn(Subnet) -> String| {
         let nodes = config.remotes.keys().map(|subnet| format!("{} : {}", subnet.mac(), value(*subnet)));
         let nodes = nodes.collect::<Vec<_>>().join(", ");
         // nftables refuses an empty map.
-        let map = format!("iifname \"{link}\" ip saddr != @subnets {statement} ether saddr map {{ {nodes} }}\n");
+        let map = format!("iifname {links} ip saddr != @subnets {statement} ether saddr map {{ {nodes} }}\n");
         if nodes.is_empty() { String::new() } else { map }
     };
     let zones = of_nodes("ct original zone set", &|subnet| subnet.number().to_string());
     let marks = of_nodes("ct mark set", &mark);
     let is_marked = |what: &str| format!("{what} mark and {BACK:#x} != 0");
     table.hook("arrive", "filter hook prerouting priority -300", &zones);
-    let copy = format!("iifname {{ \"{BRIDGE}\", \"{link}\" }} {} meta mark set ct mark", is_marked("ct"));
+    let copy = format!(
+        "iifname {} {} meta mark set ct mark",
+        list(&[&[BRIDGE], config.clients_links()].concat()),
+        is_marked("ct")
+    );
     table.hook("reply", "filter hook prerouting priority -150", &(marks + &copy));
     // The packet in which the tunnel sends this one has another way.
-    let forget = format!("oifname \"{link}\" {} meta mark set 0", is_marked("meta"));
+    let forget = format!("oifname {links} {} meta mark set 0", is_marked("meta"));
     table.hook("leave", "filter hook postrouting priority -150", &forget);
     // Anybody could send packets in the name of a client.
-    let refuse = format!("iifname != \"{TUNNEL}\" udp dport {} drop", config.clients_port());
-    table.hook("closed", "filter hook input priority -150", if config.is_encrypted { &refuse } else { "" });
+    let refuse = config.inner_ports().pop().map(|(link, port)| format!("iifname != \"{link}\" udp dport {port} drop"));
+    table.hook("closed", "filter hook input priority -150", &refuse.unwrap_or_default());
     table
 }
 
@@ -99,11 +103,15 @@ fn end() -> String {
     format!("pref {END} nop")
 }
 
+fn next_hop(via: &str, link: &str) -> String {
+    format!("via {via} onlink dev {link}")
+}
+
 /// Rules and routes for marked packets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ReturnPaths {
     rules: BTreeSet<String>,
-    /// The next hop of each table.
+    /// The next hop of each table, with its device.
     routes: BTreeMap<String, String>,
 }
 
@@ -112,7 +120,9 @@ impl ReturnPaths {
         let Some(subnet) = config.subnet() else { return Self::default() };
         let of_nodes = config.remotes.keys().map(|subnet| marked(&mark(*subnet), &routing_table(*subnet)));
         let rules = [unmarked(), own(&subnet.to_string()), end()].into_iter().chain(of_nodes);
-        let routes = config.remotes.keys().map(|subnet| (routing_table(*subnet), subnet.tunnel().to_string()));
+        let routes = config.remotes.keys().map(|subnet| {
+            (routing_table(*subnet), next_hop(&subnet.tunnel().to_string(), config.clients_link(*subnet)))
+        });
         Self { rules: rules.collect(), routes: routes.collect() }
     }
 
@@ -125,10 +135,9 @@ impl ReturnPaths {
     ///
     /// # Errors
     /// `ip` fails.
-    pub(super) fn read(config: &NetworkConfig) -> Result<Self> {
-        let route = |row| Some((field(row, "table")?.to_owned(), field(row, "gateway")?.to_owned()));
-        let link = config.clients_link();
-        let routes = rows(&format!("ip -j route show default table all dev {link} proto {ROUTE_PROTOCOL}"))?;
+    pub(super) fn read() -> Result<Self> {
+        let route = |row| Some((field(row, "table")?.to_owned(), next_hop(field(row, "gateway")?, field(row, "dev")?)));
+        let routes = rows(&format!("ip -j -4 route show default table all proto {ROUTE_PROTOCOL}"))?;
         Ok(Self { routes: routes.iter().filter_map(route).collect(), ..Self::read_rules()? })
     }
 
@@ -138,10 +147,10 @@ impl ReturnPaths {
         // systemd-networkd deletes the rules with another protocol when it configures a link.
         let new = want.rules.difference(&self.rules).map(|rule| format!("rule add {rule} protocol kernel"));
         let gone = self.rules.difference(&want.rules).map(|rule| format!("rule del {rule}"));
-        let on = format!("dev {} proto {ROUTE_PROTOCOL} table", config.clients_link());
+        let on = format!("proto {ROUTE_PROTOCOL} table");
         let routes =
             lines(&self.routes, &want.routes, &|table, _| format!("route del default {on} {table}"), &|table, via| {
-                format!("route replace default via {via} onlink {on} {table}")
+                format!("route replace default {via} {on} {table}")
             });
         routes.into_iter().chain(new).chain(gone).collect()
     }
@@ -206,7 +215,7 @@ mod tests {
         assert_eq!(before.change(&config(&[2])), [""; 0]);
         let other = before.change(&config(&[3]));
         let expected = [
-            "route del default dev gossipdtun0 proto 210 table 421053762",
+            "route del default proto 210 table 421053762",
             "route replace default via 10.210.3.0 onlink dev gossipdtun0 proto 210 table 421053763",
             "rule add pref 4210 fwmark 0x2000d203/0x2000ffff lookup 421053763 protocol kernel",
             "rule del pref 4210 fwmark 0x2000d202/0x2000ffff lookup 421053762",

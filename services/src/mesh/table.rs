@@ -24,6 +24,14 @@ pub(super) struct Table {
     chains: BTreeMap<String, String>,
 }
 
+/// The names of devices, for a rule.
+pub(super) fn list(links: &[&str]) -> String {
+    match links {
+        [link] => format!("\"{link}\""),
+        _ => format!("{{ \"{}\" }}", links.join("\", \"")),
+    }
+}
+
 /// Elements in braces. nftables refuses an empty list.
 fn elements<'a>(all: impl Iterator<Item = (&'a String, &'a Option<String>)>) -> String {
     let texts = all.map(|(key, value)| match value {

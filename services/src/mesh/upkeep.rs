@@ -13,11 +13,12 @@ use anyhow::{Context as _, Error, Result, anyhow};
 use tokio::time::Instant;
 
 use super::config::{NetworkConfig, Place, Remote, SECURE, TUNNEL};
+use super::links::Mtus;
 use super::other_firewalls::OtherFirewalls;
 use super::return_path::ReturnPaths;
 use super::underlay::{Daemon, Underlay};
 use super::worker::{Progress, Worker};
-use super::{iptables, links, wireguard};
+use super::{iptables, keys, links, wireguard};
 use crate::host::local::Local;
 use crate::host::tools::{LastError, batch, run_line};
 use crate::model::net::Subnet;
@@ -50,6 +51,7 @@ struct Linked {
     hardware: String,
     /// The public key of the WireGuard device.
     key: Option<String>,
+    mtus: Option<Mtus>,
 }
 
 /// The routes to other nodes on which rules can rely: they are set up, and no open order removes them.
@@ -92,6 +94,8 @@ pub(super) struct Upkeep {
     pub(super) hardware: String,
     /// The public key of the WireGuard device.
     pub(super) key: Option<String>,
+    /// None: the tunnel has not been set up yet.
+    pub(super) mtus: Option<Mtus>,
     pub(super) routes: Routes,
     /// The last order for the links.
     ordered: Arc<NetworkConfig>,
@@ -106,11 +110,12 @@ pub(super) struct Upkeep {
 struct Links {
     local: Local,
     hardware: String,
+    mtus: Option<Mtus>,
 }
 
 impl Upkeep {
     pub(super) fn new(local: Local) -> Self {
-        let mut own = Links { local, hardware: String::new() };
+        let mut own = Links { local, hardware: String::new(), mtus: None };
         let (mut other_firewalls, mut unread) = (OtherFirewalls::default(), LastError::default());
         Self {
             iptables: Worker::new(|config: Arc<NetworkConfig>| {
@@ -119,8 +124,9 @@ impl Upkeep {
             }),
             links: Worker::new(move |(config, daemon): (Arc<NetworkConfig>, _)| {
                 let done = config.own.map_or(Ok(()), |place| own.apply(&config, place, daemon));
-                let key = wireguard_link(&config).and_then(|link| wireguard::public_key(link).ok());
-                Done::Links(done, Linked { config, hardware: own.hardware.clone(), key })
+                let key = wireguard_link(&config).and_then(|link| wireguard::private_key(link).ok()?);
+                let key = key.as_ref().map(keys::public);
+                Done::Links(done, Linked { config, hardware: own.hardware.clone(), key, mtus: own.mtus })
             }),
             hairpin: Worker::new(|()| Done::Hairpin(links::allow_hairpin())),
             counters: Worker::new(move |is_changed| {
@@ -131,6 +137,7 @@ impl Upkeep {
             other_firewalls: OtherFirewalls::default(),
             hardware: String::new(),
             key: None,
+            mtus: None,
             routes: Routes::default(),
             ordered: Arc::default(),
             change: None,
@@ -165,6 +172,11 @@ impl Upkeep {
     /// Whether an order that changes links is open. Its end is news.
     pub(super) const fn changes_links(&self) -> bool {
         self.change.is_some()
+    }
+
+    /// Whether the last order for the links is carried out, without an error.
+    pub(super) fn has_all_links(&self) -> bool {
+        !self.changes_links() && !self.errors.contains_key(&Part::Links)
     }
 
     pub(super) async fn finish_links(&mut self) {
@@ -217,6 +229,11 @@ impl Upkeep {
         self.other_firewalls.finding(config)
     }
 
+    /// See [`OtherFirewalls::blockage`].
+    pub(super) fn blockage(&self, config: &NetworkConfig) -> Option<String> {
+        self.other_firewalls.blockage(config)
+    }
+
     /// Returns whether the result is news.
     fn take(&mut self, done: Done) -> bool {
         match done {
@@ -233,12 +250,13 @@ impl Upkeep {
     }
 
     /// Returns whether they are news.
-    fn take_links(&mut self, Linked { config, hardware, key }: Linked) -> bool {
+    fn take_links(&mut self, Linked { config, hardware, key, mtus }: Linked) -> bool {
         let mut routes = Routes::of(&config);
         routes.retain(&self.ordered);
         let has_ended = self.change.take_if(|order| *order <= self.links.progress().finished).is_some();
-        let is_news = has_ended || (&routes, &hardware, &key) != (&self.routes, &self.hardware, &self.key);
-        (self.routes, self.hardware, self.key) = (routes, hardware, key);
+        let is_news =
+            has_ended || (&routes, &hardware, &key, mtus) != (&self.routes, &self.hardware, &self.key, self.mtus);
+        (self.routes, self.hardware, self.key, self.mtus) = (routes, hardware, key, mtus);
         is_news
     }
 
@@ -256,8 +274,9 @@ impl Links {
     fn apply(&mut self, config: &NetworkConfig, own: Place, daemon: Option<Daemon>) -> Result<()> {
         let mut done = links::ensure_bridge(own.subnet, &self.hardware).map(|hardware| self.hardware = hardware);
         done = done.and(Underlay::find(own.address, daemon).and_then(|underlay| {
-            let (mtu, tunnels) = links::ensure_tunnels(config, own.subnet, underlay);
-            self.local.set_tunnel_mtu(mtu);
+            let tunnels = links::ensure_tunnels(config, own.subnet, underlay);
+            let mtus = self.mtus.insert(Mtus::of(config, underlay));
+            self.local.set_tunnel_mtu(mtus.of_tasks(config));
             tunnels
         }));
         if let Some(link) = wireguard_link(config) {
@@ -266,7 +285,7 @@ impl Links {
         for link in config.tunnels() {
             done = done.and(links::ensure_entries(config, link));
         }
-        done.and(ReturnPaths::read(config).and_then(|present| batch("ip", &present.change(config))))
+        done.and(ReturnPaths::read().and_then(|present| batch("ip", &present.change(config))))
     }
 }
 

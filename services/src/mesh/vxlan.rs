@@ -1,4 +1,4 @@
-//! VXLAN devices: the tunnel device without encryption, and with it the device for packets that WireGuard would refuse.
+//! VXLAN devices: the tunnel device without `--encrypted`, and the device for packets that WireGuard would refuse.
 
 use std::net::IpAddr;
 
@@ -16,6 +16,8 @@ pub(super) struct Vxlan {
     pub(super) port: u16,
     /// The source address of its packets. Unspecified: that of their route.
     pub(super) local: IpAddr,
+    /// The device through which its packets leave, whatever the routes are. It ends with that device.
+    pub(super) through: Option<&'static str>,
 }
 
 impl Vxlan {
@@ -24,7 +26,7 @@ impl Vxlan {
     /// # Errors
     /// `ip` fails, or a device of another program has the name.
     pub(super) fn ensure(self, subnet: Subnet) -> Result<()> {
-        let Self { name, id, port, local } = self;
+        let Self { name, id, port, local, through } = self;
         let kind = Kind::Vxlan { id, port, local: (!local.is_unspecified()).then_some(local) };
         match Device::read(name)? {
             Some(device) if device == (Device { hardware: subnet.mac(), kind }) => return Ok(()),
@@ -32,7 +34,8 @@ impl Vxlan {
             Some(_) => bail!("{name} exists, but is no VXLAN device: rename or delete it"),
             None => {}
         }
-        let kind = format!("type vxlan id {id} local {local} dstport {port} nolearning");
+        let through = through.map(|link| format!(" dev {link}")).unwrap_or_default();
+        let kind = format!("type vxlan id {id} local {local}{through} dstport {port} nolearning");
         run_line(&format!("ip link add {name} address {} {kind}", subnet.mac()))?;
         Ok(())
     }

@@ -29,14 +29,16 @@ use gossipd::client::{MemberTable, NetworkTable};
 use gossipd::record::network::{NetworkId, Protocol, PublishMode};
 use gossipd::record::{NodeId, Status};
 use gossipd_core::reserved::{
-    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, STICKY_LABEL, TASK_LABEL,
+    ADDRESSES_LABEL, CAN_ENCRYPT_LABEL, GATEWAY, INNER_KEY_LABEL, KEY_LABEL, LOCAL_LABEL, OFFER_LABEL, SEALED_LABEL,
+    STICKY_LABEL, Sealed, TASK_LABEL, TunnelOffer,
 };
 use gossipd_core::traffic::{Announced, Machine, Observed, Traffic};
 
-use super::config::{Backends, NetworkConfig, Place, Remote, Unpublished};
+use super::config::{Backends, Encryption, NetworkConfig, Place, Remote, Unpublished};
+use super::keys;
+use super::pair::Side;
 use super::port_owners::Excluded;
 use super::targets::{Basis, Target, Targets};
-use super::wireguard;
 use crate::cluster::index::{Group, Index};
 use crate::cluster::stamps::Stamp;
 use crate::host::listeners::Listening;
@@ -92,6 +94,7 @@ pub(crate) struct Settings {
     pub(crate) keeps_former_names_address: bool,
     pub(crate) mtu_max: Option<u64>,
     pub(crate) secured: BTreeSet<Subnet>,
+    pub(crate) encryption: Encryption,
     /// Subnets whose tasks are left out: without a route into the tunnel, their packets would take the default route.
     pub(crate) unrouted: BTreeSet<Subnet>,
     /// Ports that are left out: another process may listen on them.
@@ -152,7 +155,26 @@ impl Inputs<'_> {
 
     /// The public key of a node's WireGuard device.
     fn key(&self, node: NodeId) -> Option<&String> {
-        self.gateway(node)?.labels.get(KEY_LABEL).filter(|key| wireguard::is_key(key))
+        self.gateway(node)?.labels.get(KEY_LABEL).filter(|key| keys::parse(key).is_some())
+    }
+
+    /// The public key of the device inside a node's tunnel.
+    fn inner_key(&self, node: NodeId) -> Option<&String> {
+        self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| keys::parse(key).is_some())
+    }
+
+    /// What a node has published about encryption: that for all of its pairs, and the nodes for which it has signed.
+    pub(super) fn side(&self, node: NodeId) -> (Side, Sealed) {
+        let label = |name| self.gateway(node)?.labels.get(name).map(String::as_str);
+        let offer = label(OFFER_LABEL).map(TunnelOffer::of_word);
+        let side = Side { has_key: self.inner_key(node).is_some(), offer, has_signed: false };
+        (side, label(SEALED_LABEL).map(Sealed::parse).unwrap_or_default())
+    }
+
+    /// The nodes to which this node has a tunnel, with their subnets.
+    pub(super) fn peers(&self, subnets: &BTreeMap<NodeId, Subnet>) -> impl Iterator<Item = (NodeId, Subnet)> {
+        let others = self.places(subnets).1.into_iter();
+        others.filter(|(node, _)| self.is_matched(*node)).map(|(node, place)| (node, place.subnet))
     }
 
     /// All IPv4 addresses of all nodes, as far as they tell them.
@@ -371,10 +393,9 @@ impl Inputs<'_> {
     /// The other ends of this node's tunnels.
     pub(crate) fn remotes(&self, subnets: &BTreeMap<NodeId, Subnet>) -> BTreeMap<Subnet, Remote> {
         let keeps_clients = |node| self.members.get(node).is_some_and(|member| member.services_agent.is_some());
-        let inner_key = |node| self.gateway(node)?.labels.get(INNER_KEY_LABEL).filter(|key| wireguard::is_key(key));
         let remote = |(node, Place { subnet, address })| {
             let keeps_clients = keeps_clients(node);
-            let inner_key = inner_key(node).filter(|_| keeps_clients && self.has_secure_link).cloned();
+            let inner_key = self.inner_key(node).filter(|_| self.has_secure_link).cloned();
             (subnet, Remote { address, key: self.key(node).cloned(), inner_key, keeps_clients })
         };
         self.places(subnets).1.into_iter().filter(|(node, _)| self.is_matched(*node)).map(remote).collect()
@@ -390,6 +411,7 @@ impl Inputs<'_> {
             keeps_former_names_address,
             mtu_max,
             secured,
+            encryption,
             unrouted,
             unchecked,
         } = settings;
@@ -409,6 +431,7 @@ impl Inputs<'_> {
             has_names_for_host: own.is_some_and(|own| !self.has_name_server_at(own.subnet.gateway())),
             mtu_max,
             secured,
+            encryption,
             securable: securable.map(|(_, place)| place.subnet).collect(),
             is_encrypted: self.is_encrypted,
             has_secure_link: self.has_secure_link,

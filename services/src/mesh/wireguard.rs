@@ -1,99 +1,72 @@
-//! WireGuard, with one peer for each other node: the tunnel device with `--encrypted`, or a device inside the tunnel as soon as an overlay
-//! network wants encryption.
+//! WireGuard, with one peer for each other node: the tunnel device with `--encrypted`, or else a device inside the tunnel.
 //!
-//! The private key exists in the device only. A new device gets a new key. Each node publishes its public key as a label of
-//! its gateway endpoint, which the node signs, so no other member can replace it.
-//!
-//! On a kernel without WireGuard the program `wireguard-go` provides the device, if it is installed.
+//! On a kernel without WireGuard the program `wireguard-go` provides the device, if it is installed. [`keys`](super::keys) has the keys.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context as _, Result};
+use wireguard_uapi::{DeviceInterface, WgSocket, get, set, xplatform};
 
 use super::config::{NetworkConfig, SECURE};
 use super::device::{Device, Kind};
-use super::veths;
-use crate::host::tools::{optional, read, run, run_line};
+use super::keys::{self, Key};
+use crate::host::tools::run_line;
 
 /// A device that exists for a moment only.
 const TRIAL: &str = "gossipdwg9";
-/// Length of a key in base64.
-const KEY_CHARS: usize = 44;
+/// A peer ignores the handshakes of a node whose clock has gone back. With keepalives, that peer begins a handshake itself within four
+/// minutes, also without traffic and without its agent.
+const KEEPALIVE_S: u16 = 25;
 
-/// Whether a text of another node can be a public key. It becomes a line of a configuration.
-pub(crate) fn is_key(text: &str) -> bool {
-    let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/".contains(&byte);
-    let Some((digits, last)) = text.strip_suffix('=').and_then(|text| text.split_at_checked(KEY_CHARS - 2)) else {
-        return false;
-    };
-    // 43 digits have 258 bits. `wg` refuses the whole configuration if the last two are not 0.
-    digits.bytes().all(is_digit) && last.len() == 1 && "AEIMQUYcgkosw048".contains(last)
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Peer {
+    endpoint: Option<SocketAddr>,
+    /// Subnets, each as its first address and its prefix length.
+    allowed: Vec<(IpAddr, u8)>,
+    keepalive_s: u16,
 }
 
-/// The `public` or the `private` key of a device. None: it has no key yet.
-fn key(link: &str, kind: &str) -> Result<Option<String>> {
-    let shown = read(&format!("wg show {link} {kind}-key"), |text| is_key(text.trim()) || text.trim() == "(none)")?;
-    Ok(Some(shown.trim().to_owned()).filter(|key| is_key(key)))
-}
-
-/// The public key of a device.
-///
-/// # Errors
-/// There is none of this module with that name, it has no key, or `wg` fails.
-pub(crate) fn public_key(link: &str) -> Result<String> {
-    key(link, "public")?.with_context(|| format!("{link} has no key"))
+/// What to change of a device. Peers that it does not name keep their sessions.
+#[derive(Default)]
+struct Change {
+    private_key: Option<Key>,
+    port: Option<u16>,
+    /// None: the peer goes.
+    peers: BTreeMap<Key, Option<Peer>>,
 }
 
 /// Whether this machine could have such a device.
-pub(crate) fn is_possible() -> bool {
+pub(super) fn is_possible() -> bool {
     let add = || {
         // An earlier agent may have left the device.
         let _ = run_line(&format!("ip link add {TRIAL} type wireguard"));
         run_line(&format!("ip link del {TRIAL}"))
     };
-    let is_installed = |line| !matches!(optional(run_line(line)), Ok(None));
-    is_installed("wg --version")
-        && (exists(SECURE).unwrap_or(true) || run_line("wireguard-go --version").is_ok() || add().is_ok())
+    exists(SECURE).unwrap_or(true) || run_line("wireguard-go --version").is_ok() || add().is_ok()
 }
 
-/// The public keys of this machine's devices, so that not each pass runs `wg`.
-#[derive(Debug, Default)]
-pub(super) struct Keys(BTreeMap<&'static str, String>);
-
-impl Keys {
-    /// Forgets the keys of devices that are gone or replaced. `found`: the key at the last comparison of the links.
-    pub(super) fn refresh(&mut self, found: Option<&str>) {
-        self.0.retain(|link, key| found.is_none_or(|found| found == key) && veths::interfaces().contains(*link));
-    }
-
-    /// See [`ensure`]. `told`: the key that other nodes have. It holds while the device is there and `wg` fails, which the comparison of
-    /// the links reports.
-    pub(super) fn ensure(&mut self, link: &'static str, told: impl FnOnce() -> Option<String>) -> Result<String> {
-        if let Some(key) = self.0.get(link) {
-            return Ok(key.clone());
-        }
-        let key = ensure(link).or_else(|error| told().filter(|_| exists(link).unwrap_or(true)).ok_or(error))?;
-        self.0.insert(link, key.clone());
-        Ok(key)
-    }
+/// Whether a device of this module has the name.
+pub(super) fn exists(link: &str) -> Result<bool> {
+    Ok(Device::read(link)?.is_some_and(|device| matches!(device.kind, Kind::WireGuard | Kind::Tun)))
 }
 
-/// Creates the device, if it does not exist. Returns its public key.
+/// Whether `wireguard-go` provides a device.
+pub(super) fn is_in_userspace(link: &str) -> Result<bool> {
+    Ok(Device::read(link)?.is_some_and(|device| device.kind == Kind::Tun))
+}
+
+/// Creates a device without a key.
 ///
 /// # Errors
-/// `wg` is not installed, or neither the kernel nor `wireguard-go` provides such a device.
-pub(crate) fn ensure(link: &str) -> Result<String> {
-    if !exists(link)? {
-        create(link)?;
-    } else if let Some(key) = key(link, "public")? {
-        return Ok(key);
-    }
-    // The device is new, or an agent has ended before it could set the key.
-    let key = read("wg genkey", |text| is_key(text.trim()))?;
-    run("wg", &["set", link, "private-key", "/dev/stdin"], &key)?;
-    public_key(link)
+/// Neither the kernel nor `wireguard-go` provides one.
+pub(super) fn create(link: &str) -> Result<()> {
+    // A VXLAN device, or none.
+    let _ = run_line(&format!("ip link del {link}"));
+    run_line(&format!("ip link add {link} type wireguard"))
+        .or_else(|error| run_line(&format!("wireguard-go {link}")).map_err(|_| error))
+        .context("encryption needs a kernel with WireGuard, or the package wireguard-go")
+        .map(drop)
 }
 
 /// Deletes a device, if it is one of this module.
@@ -104,65 +77,123 @@ pub(super) fn remove(link: &str) -> Result<()> {
     if exists(link)? { run_line(&format!("ip link del {link}")).map(drop) } else { Ok(()) }
 }
 
-/// Whether a device of this module has the name. `wg` fails in the same way without a device, and for a defect of its own.
-pub(super) fn exists(link: &str) -> Result<bool> {
-    Ok(Device::read(link)?.is_some_and(|device| device.kind == Kind::WireGuard))
-}
-
-fn create(link: &str) -> Result<()> {
-    run_line("wg --version").context("encryption needs the package wireguard-tools")?;
-    // A VXLAN device, or none.
-    let _ = run_line(&format!("ip link del {link}"));
-    run_line(&format!("ip link add {link} type wireguard"))
-        .or_else(|error| run_line(&format!("wireguard-go {link}")).map_err(|_| error))
-        .context("encryption needs a kernel with WireGuard, or the package wireguard-go")
-        .map(drop)
-}
-
-/// The input for `wg syncconf` of a device.
-fn configuration(config: &NetworkConfig, link: &str, private_key: &str) -> String {
-    let port = if link == SECURE { config.secure_port() } else { config.data_path_port };
-    let mut text = format!("[Interface]\nPrivateKey = {private_key}\nListenPort = {port}\n");
-    let mut keys = BTreeSet::new();
-    for (subnet, remote) in &config.remotes {
-        let (key, address) =
-            if link == SECURE { (&remote.inner_key, subnet.tunnel().into()) } else { (&remote.key, remote.address) };
-        // Of two nodes that claim one key, the second gets no tunnel.
-        let Some(key) = key.as_ref().filter(|key| keys.insert(*key)) else { continue };
-        let endpoint = SocketAddr::new(address, port);
-        let _ = write!(text, "[Peer]\nPublicKey = {key}\nAllowedIPs = {subnet}\nEndpoint = {endpoint}\n");
-        // The handshake begins at once. Later, the packets of containers are enough. Older versions of `wg` keep a value that is left out.
-        if link == SECURE {
-            let seconds = if config.secured.contains(subnet) { "off" } else { "1" };
-            let _ = writeln!(text, "PersistentKeepalive = {seconds}");
-        }
-    }
-    text
-}
-
-/// Makes the other nodes of the configuration the peers of a device. Peers that stay keep their sessions.
+/// None: the device has no key yet.
 ///
 /// # Errors
-/// `wg` fails.
-pub(crate) fn set_peers(config: &NetworkConfig, link: &str) -> Result<()> {
-    let private_key = key(link, "private")?.with_context(|| format!("{link} has no key"))?;
-    run("wg", &["syncconf", link, "/dev/stdin"], &configuration(config, link, &private_key)).map(drop)
+/// The device does not answer.
+pub(super) fn private_key(link: &str) -> Result<Option<Key>> {
+    Ok(read(link)?.private_key)
 }
 
-/// The keys of the peers that have answered on [`SECURE`].
+/// # Errors
+/// The device refuses it.
+pub(super) fn set_private_key(link: &str, key: &Key) -> Result<()> {
+    write(link, &Change { private_key: Some(*key), ..Change::default() })
+}
+
+/// Makes the other nodes of the configuration the peers of a device.
 ///
 /// # Errors
-/// `wg` fails.
-pub(crate) fn answered() -> Result<BTreeSet<String>> {
-    let is_peer = |line: &str| line.split_once('\t').is_some_and(|(key, at)| is_key(key) && at.parse::<u64>().is_ok());
-    let listed = read(&format!("wg show {SECURE} latest-handshakes"), |text| text.lines().all(is_peer))?;
-    let answered = listed.lines().filter_map(|line| line.split_once('\t')).filter(|(_, at)| *at != "0");
-    Ok(answered.map(|(key, _)| key.to_owned()).collect())
+/// The device does not answer, or refuses the change.
+pub(super) fn set_peers(config: &NetworkConfig, link: &str) -> Result<()> {
+    let device = read(link)?;
+    let present = device.peers.iter().map(|peer| {
+        let allowed = peer.allowed_ips.iter().map(|subnet| (subnet.ipaddr, subnet.cidr_mask)).collect();
+        (peer.public_key, Peer { endpoint: peer.endpoint, allowed, keepalive_s: peer.persistent_keepalive_interval })
+    });
+    let peers = difference(&present.collect(), peers(config, link));
+    // `wireguard-go` closes its sockets whenever it is told a port.
+    let port = Some(port(config, link)).filter(|port| *port != device.listen_port);
+    if port.is_none() && peers.is_empty() { Ok(()) } else { write(link, &Change { private_key: None, port, peers }) }
 }
 
 /// The overhead of the tunnel in bytes, which the MTU has to leave.
-pub(crate) const fn overhead(is_v4: bool) -> u64 {
+pub(super) const fn overhead(is_v4: bool) -> u64 {
     if is_v4 { 60 } else { 80 }
+}
+
+fn port(config: &NetworkConfig, link: &str) -> u16 {
+    if link == SECURE { config.secure_port() } else { config.data_path_port }
+}
+
+/// The peers that a device should have.
+fn peers(config: &NetworkConfig, link: &str) -> BTreeMap<Key, Peer> {
+    let mut peers = BTreeMap::new();
+    for (subnet, remote) in &config.remotes {
+        let (key, address) =
+            if link == SECURE { (&remote.inner_key, subnet.tunnel().into()) } else { (&remote.key, remote.address) };
+        let Some(key) = key.as_deref().and_then(keys::parse) else { continue };
+        let endpoint = Some(SocketAddr::new(address, port(config, link)));
+        let allowed = vec![(subnet.tunnel().into(), 24)];
+        // Of two nodes that claim one key, the second gets no tunnel.
+        peers.entry(key).or_insert(Peer { endpoint, allowed, keepalive_s: KEEPALIVE_S });
+    }
+    peers
+}
+
+fn difference(present: &BTreeMap<Key, Peer>, wanted: BTreeMap<Key, Peer>) -> BTreeMap<Key, Option<Peer>> {
+    let gone = Vec::from_iter(present.keys().filter(|key| !wanted.contains_key(*key)).map(|key| (*key, None)));
+    let new = wanted.into_iter().filter(|(key, peer)| present.get(key) != Some(peer));
+    new.map(|(key, peer)| (key, Some(peer))).chain(gone).collect()
+}
+
+fn userspace(link: &str) -> xplatform::Client<String> {
+    xplatform::Client::create(format!("/var/run/wireguard/{link}.sock"))
+}
+
+fn read(link: &str) -> Result<get::Device> {
+    let read = || -> Result<_> {
+        if is_in_userspace(link)? {
+            return Ok(userspace(link).get()?);
+        }
+        Ok(WgSocket::connect()?.get_device(DeviceInterface::from_name(link))?)
+    };
+    read().with_context(|| format!("cannot read the WireGuard device {link}"))
+}
+
+fn write(link: &str, change: &Change) -> Result<()> {
+    let written = if is_in_userspace(link)? { write_to_userspace(link, change) } else { write_to_kernel(link, change) };
+    written.with_context(|| format!("cannot configure the WireGuard device {link}"))
+}
+
+fn write_to_kernel(link: &str, Change { private_key, port, peers }: &Change) -> Result<()> {
+    let mut device = set::Device::from_ifname(link);
+    device.private_key = private_key.as_ref();
+    device.listen_port = *port;
+    for (key, peer) in peers {
+        let named = set::Peer::from_public_key(key);
+        device.peers.push(match peer {
+            None => named.flags(vec![set::WgPeerF::RemoveMe]),
+            Some(Peer { endpoint, allowed, keepalive_s }) => {
+                let allowed =
+                    allowed.iter().map(|(ipaddr, prefix)| set::AllowedIp { ipaddr, cidr_mask: Some(*prefix) });
+                set::Peer { endpoint: endpoint.as_ref(), ..named }
+                    .flags(vec![set::WgPeerF::ReplaceAllowedIps])
+                    .allowed_ips(allowed.collect())
+                    .persistent_keepalive_interval(*keepalive_s)
+            }
+        });
+    }
+    Ok(WgSocket::connect()?.set_device(device)?)
+}
+
+fn write_to_userspace(link: &str, Change { private_key, port, peers }: &Change) -> Result<()> {
+    use xplatform::set::{AllowedIp, Device, Peer as Entry};
+    let mut device = Device { private_key: *private_key, listen_port: *port, ..Device::default() };
+    for (key, peer) in peers {
+        let named = Entry::from_public_key(*key);
+        device.peers.push(match peer {
+            None => named.remove(true),
+            Some(Peer { endpoint, allowed, keepalive_s }) => {
+                let allowed = allowed.iter().map(|&(ipaddr, cidr_mask)| AllowedIp { ipaddr, cidr_mask });
+                Entry { endpoint: *endpoint, ..named }
+                    .replace_allowed_ips(true)
+                    .allowed_ips(allowed.collect())
+                    .persistent_keepalive_interval(*keepalive_s)
+            }
+        });
+    }
+    Ok(userspace(link).set(device)?)
 }
 
 #[cfg(test)]
@@ -173,74 +204,31 @@ mod tests {
     use crate::mesh::config::{Remote, TUNNEL};
     use crate::model::net::Pool;
 
-    #[test]
-    fn each_other_node_is_a_peer_with_its_subnet() {
+    /// Each node has a number, and a key of one repeated byte.
+    fn config(nodes: &[(u8, u8)]) -> NetworkConfig {
         let pool: Pool = "10.210.0.0/16".parse().unwrap();
-        let remote = |n: u8| {
-            let subnet = pool.subnet_of([10, 210, n, 0].into()).unwrap();
-            (
-                subnet,
-                Remote {
-                    address: [10, 130, 0, n].into(),
-                    key: Some(format!("KEY{n}")),
-                    inner_key: None,
-                    keeps_clients: true,
-                },
-            )
+        let remote = |&(n, key): &(u8, u8)| {
+            let key = Some(keys::text(&[key; 32]));
+            let remote = Remote { address: [10, 130, 0, n].into(), inner_key: key.clone(), key, keeps_clients: true };
+            (pool.subnet_of([10, 210, n, 0].into()).unwrap(), remote)
         };
-        let remotes = [remote(2), remote(3)].into();
-        let config = NetworkConfig { remotes, data_path_port: 4789, ..NetworkConfig::default() };
-        let expected = "\
-[Interface]
-PrivateKey = OWN
-ListenPort = 4789
-[Peer]
-PublicKey = KEY2
-AllowedIPs = 10.210.2.0/24
-Endpoint = 10.130.0.2:4789
-[Peer]
-PublicKey = KEY3
-AllowedIPs = 10.210.3.0/24
-Endpoint = 10.130.0.3:4789
-";
-        assert_eq!(configuration(&config, TUNNEL, "OWN"), expected);
+        NetworkConfig { remotes: nodes.iter().map(remote).collect(), data_path_port: 4789, ..NetworkConfig::default() }
     }
 
     #[test]
-    fn peers_inside_the_tunnel_are_called_until_they_answer() {
-        let pool: Pool = "10.210.0.0/16".parse().unwrap();
-        let subnet = |n: u8| pool.subnet_of([10, 210, n, 0].into()).unwrap();
-        let remote = |n| {
-            let inner_key = Some(format!("KEY{n}"));
-            (subnet(n), Remote { address: [10, 130, 0, n].into(), key: None, inner_key, keeps_clients: true })
-        };
-        let remotes = [remote(2), remote(3)].into();
-        let secured = [subnet(2)].into();
-        let config = NetworkConfig { remotes, secured, data_path_port: 4789, ..NetworkConfig::default() };
-        let expected = "\
-[Interface]
-PrivateKey = OWN
-ListenPort = 4791
-[Peer]
-PublicKey = KEY2
-AllowedIPs = 10.210.2.0/24
-Endpoint = 10.210.2.0:4791
-PersistentKeepalive = off
-[Peer]
-PublicKey = KEY3
-AllowedIPs = 10.210.3.0/24
-Endpoint = 10.210.3.0:4791
-PersistentKeepalive = 1
-";
-        assert_eq!(configuration(&config, SECURE, "OWN"), expected);
-    }
-
-    #[test]
-    fn text_that_would_add_lines_is_no_key() {
-        assert!(is_key("dTk4oM5eRVxhFkvzmBz3Cap0T0DRzoyr8I94cATjYmQ="));
-        for text in [String::new(), "k".repeat(44), format!("{}\n[Peer]=", "k".repeat(36))] {
-            assert!(!is_key(&text), "{text}");
+    fn each_other_node_with_its_own_key_is_a_peer_with_its_subnet() {
+        for (link, endpoint) in [(TUNNEL, "10.130.0.2:4789"), (SECURE, "10.210.2.0:4791")] {
+            let allowed = vec![([10, 210, 2, 0].into(), 24)];
+            let peer = Peer { endpoint: endpoint.parse().ok(), allowed, keepalive_s: KEEPALIVE_S };
+            assert_eq!(peers(&config(&[(2, 7), (3, 7)]), link), [([7; 32], peer)].into());
         }
-        assert!(is_key(&("k".repeat(43) + "=")) && !is_key(&("b".repeat(43) + "=")), "the last two bits have to be 0");
+    }
+
+    #[test]
+    fn only_peers_that_differ_are_written() {
+        let [before, after] =
+            [[(2, 2), (3, 3), (4, 4)], [(2, 2), (9, 3), (4, 5)]].map(|nodes| peers(&config(&nodes), SECURE));
+        let changed = difference(&before, after).into_iter().map(|([key, ..], peer)| (key, peer.is_some()));
+        assert_eq!(Vec::from_iter(changed), [(3, true), (4, false), (5, true)]);
     }
 }

@@ -125,6 +125,9 @@ impl Pool {
     }
 }
 
+/// That of the interfaces of containers.
+pub(crate) const CONTAINER_MTU: u64 = 1_500;
+
 /// The subnet of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subnet(u32);

@@ -29,6 +29,8 @@ fn enters(from: &Namespace, entry: &str, host: &Host) -> bool {
 }
 
 fn only_members_enter(mut cluster: Cluster, entry: &str) {
+    // Encryption would refuse the plain packets of members, too.
+    cluster.hosts.iter_mut().for_each(|host| host.agent_flags = &["--plain-tunnels"]);
     start_mesh(&mut cluster);
     assert_eq!(answer(&cluster, 1), "task3 10.130.0.9");
     let [_, second, third] = &mut cluster.hosts[..] else { unreachable!() };

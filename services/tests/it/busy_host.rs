@@ -4,11 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::cluster::{Cluster, Host, Running, present_programs, unmet_requirement, wait_for};
+use crate::cluster::{Cluster, Host, Running, present_programs, wait_for};
 use crate::host::{SERVER, VIRTUAL, create, finds, on_machines, replace_file};
-use crate::mesh::no_wireguard;
 use crate::real_hosts::{answer, with_tools};
-use crate::skip::skip;
 
 const PROGRAMS: [&str; 6] = ["ip", "bridge", "iptables", "iptables-save", "conntrack", "nft"];
 
@@ -47,7 +45,8 @@ fn start_with_slow_programs(host: &mut Host, dir: &Path, programs: &[&str]) {
         fs::write(dir.join(program), script).unwrap();
         fs::set_permissions(dir.join(program), fs::Permissions::from_mode(0o755)).unwrap();
     }
-    let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))];
+    let state = ("GOSSIPD_SERVICES_STATE_DIR", host.dir.join("services-state").display().to_string());
+    let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap())), state];
     let (program, socket) = (host.program("gossipctl-service"), host.socket());
     let words = [&[&program, "--socket", &socket, "agent"], host.agent_flags].concat();
     host.agent = Some(Running::start(&host.namespace, &host.log("agent.log"), &words, &path));
@@ -130,53 +129,6 @@ fn new_node_waits_for_its_programs_and_a_new_port_and_other_tasks_do_not() {
         has_port().unwrap();
         let rules = busy.namespace.sh("nft list table inet gossipd_services").unwrap();
         assert!(rules.contains(&format!("{}.3 . 80", third.subnet())), "{rules}");
-    });
-}
-
-#[test]
-fn rules_follow_tasks_while_the_key_of_encrypted_tunnels_is_read() {
-    if let Some(reason) = unmet_requirement(&["wg --version"]).or_else(no_wireguard) {
-        return skip(&reason);
-    }
-    with_tools(&[], |dir| {
-        let mut cluster = Cluster::of(dir, present_programs(), 2);
-        cluster.hosts.iter_mut().for_each(|host| host.agent_flags = &["--encrypted"]);
-        start_with_slow_programs(&mut cluster.hosts[0], dir, &["wg"]);
-        cluster.hosts[1].start_agent();
-        cluster.hosts.iter_mut().for_each(Host::start_task);
-        let [busy, second] = &cluster.hosts[..] else { unreachable!() };
-
-        // The next comparison with the kernel reads the key.
-        fs::write(dir.join("hold"), "").unwrap();
-        wait_until_held(dir, "wg");
-        second.ctl("endpoint disable --detach --force task2");
-        wait_for_targets(busy, 1);
-        fs::remove_file(dir.join("hold")).unwrap();
-
-        // A new device has another key, which the other node has to learn.
-        busy.namespace.sh("ip link del gossipdtun0").unwrap();
-        assert!(answer(&cluster, 2).starts_with("task1"));
-    });
-}
-
-#[test]
-fn rules_follow_tasks_while_the_handshakes_of_an_encrypted_network_are_listed() {
-    if let Some(reason) = unmet_requirement(&["wg --version"]).or_else(no_wireguard) {
-        return skip(&reason);
-    }
-    let prepare = |cluster: &Cluster| slow_down(&cluster.hosts[0], "wg", "*latest-handshakes");
-    on_machines((2, present_programs()), prepare, |machines| {
-        let [busy, other] = machines else { unreachable!() };
-        wait_for("the first pass", || busy.host.namespace.sh("nft list table inet gossipd_services"));
-        fs::write(busy.host.dir.join("hold"), "").unwrap();
-        busy.swarm.docker("network create --driver overlay --opt encrypted secret");
-        wait_until_held(&busy.host.dir, "wg");
-        let options = "--constraint node.hostname==swarm2 --publish 8080:80";
-        busy.swarm.docker(&format!("service create --detach --name web {options} {SERVER}"));
-        wait_for_targets(busy.host, 1);
-
-        fs::remove_file(busy.host.dir.join("hold")).unwrap();
-        busy.wait_for_text("ip route show dev gossipdwg0", &format!("{}.0/24", other.host.subnet()));
     });
 }
 

@@ -1,4 +1,4 @@
-//! An overlay network that wants encryption switches it on, and no request fails meanwhile.
+//! An overlay network that wants encryption switches it on, also on nodes with `--plain-tunnels`, and no request fails meanwhile.
 
 use std::thread;
 
@@ -9,7 +9,7 @@ use crate::load::{Load, PORT, ROLE_ARGUMENTS, assert_connections_last, assert_no
 use crate::mesh::no_wireguard;
 use crate::pairs::{received, send_frame};
 use crate::skip::skip;
-use crate::three_hosts::{on_three_hosts, wait_for_replicas};
+use crate::three_hosts::{on_three_hosts_with, wait_for_replicas};
 
 /// Whether packets for port 80 of a container pass a host in a tunnel without encryption.
 fn has_plain_packets(host: &Host) -> bool {
@@ -33,15 +33,11 @@ fn ask_from_another_node(engine: &Engine<'_>, swarm: &Swarm<'_>) {
     }
 }
 
-/// Waits until a host has sent encrypted packets to both other hosts, and sends them no keepalives any more.
+/// Waits until the routes of a host to both other hosts lead into WireGuard.
 fn wait_for_peers(host: &Host) {
-    wait_for("encrypted packets", || {
-        let sent = host.namespace.sh("wg show gossipdwg0 transfer")?;
-        if sent.lines().count() == 2 && sent.lines().all(|peer| !peer.ends_with("\t0")) { Ok(()) } else { Err(sent) }
-    });
-    wait_for("the end of the keepalives", || {
-        let peers = host.namespace.sh("wg show gossipdwg0 persistent-keepalive")?;
-        if peers.matches("\toff").count() == 2 { Ok(()) } else { Err(peers) }
+    wait_for("the routes", || {
+        let routes = host.namespace.sh("ip route show dev gossipdwg0")?;
+        if routes.lines().count() == 2 { Ok(()) } else { Err(routes) }
     });
 }
 
@@ -60,10 +56,10 @@ fn assert_plain_packets_are_refused(cluster: &Cluster, engine: &Engine<'_>) {
 
 #[test]
 fn network_with_encryption_switches_it_on_without_a_failed_request() {
-    if let Some(reason) = unmet_requirement(&["tcpdump --version", "wg --version"]).or_else(no_wireguard) {
+    if let Some(reason) = unmet_requirement(&["tcpdump --version"]).or_else(no_wireguard) {
         return skip(&reason);
     }
-    on_three_hosts(|cluster, engines, swarm| {
+    on_three_hosts_with(&["--plain-tunnels"], |cluster, engines, swarm| {
         let program = std::env::current_exe().unwrap();
         let dir = cluster.hosts[0].dir.join("tools");
         pack(&program, &dir);
@@ -104,7 +100,6 @@ fn network_with_encryption_switches_it_on_without_a_failed_request() {
         let switch = || {
             let created = swarm[0].docker("network create --driver overlay --opt encrypted secret 2>&1");
             assert!(!created.contains("WARNING"), "{created}");
-            // The routes move as the keepalives end. Handshakes that cross each other delay that by 5 s.
             cluster.hosts.iter().for_each(wait_for_peers);
             thread::sleep(std::time::Duration::from_secs(2));
         };

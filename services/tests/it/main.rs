@@ -15,6 +15,7 @@
 //! | `rolling` | services while they are updated, scaled and moved |
 //! | `deploys` | the ports, networks and secrets of old and new tasks; logins that are missing or expired |
 //! | `admission` | only members enter the tunnel |
+//! | `default_encryption` | tunnels that are encrypted by default, and pairs that stay plain |
 //! | `encryption` | overlay networks that want encryption |
 //! | `engine_stop` | tasks leave the mesh before their engine stops |
 //! | `faults` | a full disk, a missing login, a port in use, an engine that does not answer |
@@ -57,6 +58,7 @@ mod beside_swarm;
 mod busy_host;
 mod cluster;
 mod costs;
+mod default_encryption;
 mod deploys;
 mod disks;
 mod docker;

@@ -62,7 +62,7 @@ fn published_port_is_reached_through_every_node_whatever_ends() {
     host.agent = None;
     host.namespace.sh("nft delete table inet gossipd_services; ip route flush proto 210").unwrap();
     host.start_agent();
-    wait_for("what was deleted by hand", || host.namespace.sh("ip route show proto 210 | grep gossipdtun0").map(drop));
+    wait_for("what was deleted by hand", || host.namespace.sh("ip route show proto 210 | grep /24").map(drop));
     cluster.wait_for_targets(2);
 
     let host = &mut cluster.hosts[0];
@@ -123,6 +123,10 @@ fn encrypted_tunnels_lead_to_tasks_on_other_nodes() {
     assert_clients_are_seen(&answers);
     let sent = hosts[2].namespace.sh("wg show gossipdtun0 transfer").unwrap();
     assert!(sent.lines().all(|peer| !peer.ends_with("\t0")), "{sent}");
+
+    // A deleted device comes back, with its peers and routes.
+    hosts[2].namespace.sh("ip link del gossipdtun0").unwrap();
+    wait_for("the new device", || ask(&hosts[0].namespace, "127.0.0.1"));
 
     // A node without encryption gets no tunnel, and says so.
     hosts[0].agent = None;

@@ -102,7 +102,8 @@ fn old_or_failing_bridge_program_holds_back_no_other_step() {
         fs::set_permissions(dir.join("bridge"), fs::Permissions::from_mode(0o755)).unwrap();
         fs::write(dir.join("refuse"), "").unwrap();
         let host = &mut cluster.hosts[0];
-        let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))];
+        let state = ("GOSSIPD_SERVICES_STATE_DIR", host.dir.join("services-state").display().to_string());
+        let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap())), state];
         let words = [&host.program("gossipctl-service"), "--socket", &host.socket(), "agent"];
         host.agent = Some(Running::start(&host.namespace, &host.log("agent.log"), &words, &path));
         wait_for("the first pass", || {

@@ -142,6 +142,7 @@ fn tunnel_that_ufw_closes_is_a_finding_until_its_port_is_open() {
 fn network_that_loses_large_packets_is_a_finding_until_the_interfaces_have_its_mtu() {
     with_tools(&[], |dir| {
         let mut cluster = Cluster::of(dir, present_programs(), 2);
+        cluster.hosts.iter_mut().for_each(|host| host.agent_flags = &["--plain-tunnels"]);
         start_mesh(&mut cluster);
         let drop_large = "chain c { type filter hook forward priority 0; ip length > 1460 drop; }";
         cluster.switch.sh(&format!("nft 'table bridge small {{ {drop_large}; }}'")).unwrap();

@@ -37,11 +37,20 @@ pub(crate) fn on_three_machines(programs: &Path, test: impl FnOnce(&mut [Machine
 /// Starts three hosts with engines and agents. All engines have the image `small`, with busybox. Skips the test if this machine lacks a
 /// program.
 pub(crate) fn on_three_hosts(test: impl FnOnce(&Cluster, &[Engine<'_>], &mut [Swarm<'_>])) {
+    on_three_hosts_with(&[], test);
+}
+
+/// The same with options for the agents.
+pub(crate) fn on_three_hosts_with(
+    flags: &'static [&'static str],
+    test: impl FnOnce(&Cluster, &[Engine<'_>], &mut [Swarm<'_>]),
+) {
     if let Some(reason) = unmet_requirement(&TOOLS) {
         return skip(&reason);
     }
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::new(dir.path(), present_programs());
+    let mut cluster = Cluster::new(dir.path(), present_programs());
+    cluster.hosts.iter_mut().for_each(|host| host.agent_flags = flags);
     let engines: Vec<_> = cluster.hosts.iter().map(Engine::start).collect();
     import_small(dir.path(), engines.iter());
     let mut swarm: Vec<_> = engines.iter().map(Swarm::start).collect();

@@ -12,10 +12,9 @@ use crate::skip::skip;
 use crate::three_hosts::wait_for_replicas;
 
 /// The tools whose output the mesh reads, each with the arguments of its questions. A pass tells only its first error, so they fail in groups.
-const QUESTIONS: [&[(&str, &str)]; 4] = [
+const QUESTIONS: [&[(&str, &str)]; 3] = [
     &[("ip", "*-j*")],
     &[("bridge", "*-j*"), ("nft", "*list*")],
-    &[("wg", "show*")],
     &[("iptables", "-V"), ("iptables-save", "*")],
 ];
 
@@ -100,6 +99,11 @@ fn tunnels_of_the_released_version_outlast_the_upgrade_and_the_way_back() {
         &released,
         |_| (),
         |machines, check| {
+            // The released version has no device for the packets of clients.
+            let tunnels = |machine: &Machine<'_>| {
+                let is_common = |line: &&str| !line.contains("gossipdvx0") && !line.contains("--dport 4788");
+                Vec::from_iter(tunnels(machine).lines().filter(is_common).map(str::to_owned))
+            };
             let before = tunnels(&machines[0]);
             for (port, programs) in [(9_000, present_programs()), (9_001, &released)] {
                 machines[0].install(programs);

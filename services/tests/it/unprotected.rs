@@ -69,7 +69,7 @@ fn plain_containers_and_neighbours_reach_no_unpublished_port_of_another_node() {
         assert!(is_served(near, "own", "web") && is_served(near, "host", &bare));
 
         // The neighbour has the address of the node in the tunnel, as behind a router that masquerades.
-        let router = "iptables -I FORWARD -j ACCEPT; iptables -t nat -A POSTROUTING -o gossipdtun0 -j MASQUERADE";
+        let router = "iptables -I FORWARD -j ACCEPT; iptables -t nat -A POSTROUTING -o gossipd+ -j MASQUERADE";
         near.host.namespace.sh(router).unwrap();
         for address in [&bare, &web, &db] {
             neighbour.host.namespace.sh(&format!("ip route add {address} via {node}")).unwrap();

@@ -137,7 +137,8 @@ impl Host {
 
     pub fn start_agent(&mut self) {
         let (program, socket) = (self.program("gossipctl-service"), self.socket());
-        let words = [&[&program, "--socket", &socket, "agent"], self.agent_flags].concat();
+        let state = self.dir.join("services-state").display().to_string();
+        let words = [&[&program, "--socket", &socket, "agent", "--state-dir", &state], self.agent_flags].concat();
         self.agent = Some(Running::start(&self.namespace, &self.log("agent.log"), &words, &[]));
     }
 
@@ -145,7 +146,13 @@ impl Host {
     pub fn clean_up(&mut self) {
         self.agent = None;
         let program = self.program("gossipctl-service");
-        self.namespace.sh(&format!("{program} --socket {} agent --cleanup", self.socket())).unwrap();
+        self.namespace
+            .sh(&format!(
+                "{program} --socket {} agent --cleanup --state-dir {}",
+                self.socket(),
+                self.dir.join("services-state").display()
+            ))
+            .unwrap();
     }
 
     fn try_ctl(&self, words: &str) -> Result<String, String> {

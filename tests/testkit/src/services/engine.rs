@@ -163,6 +163,7 @@ impl<'a> Swarm<'a> {
             "--docker-api-readonly",
             &format!("{api}-readonly"),
         ];
+        let words = [&words[..], host.agent_flags].concat();
         let state = host.dir.join("services-state").display().to_string();
         let variables = [("DOCKER_CONFIG", host.logins()), ("GOSSIPD_SERVICES_STATE_DIR", state)];
         let input = Stdio::from(OwnedFd::from(self.for_tasks.try_clone().unwrap()));

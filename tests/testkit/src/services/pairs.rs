@@ -62,6 +62,11 @@ pub fn send_as(pid: &str, source: Ipv4Addr, target: SocketAddr) {
 
 /// Sends datagrams to a node, as another node would do for a container: a VXLAN packet with a frame for the target inside.
 pub fn send_frame(pid: &str, node: SocketAddr, hardware: [u8; 6], source: Ipv4Addr, target: SocketAddr) {
+    send_frame_as(pid, node, [hardware, [2, 0, 0, 0, 0, 1]], source, target);
+}
+
+/// The same with the hardware addresses of the receiver and of the sender.
+pub fn send_frame_as(pid: &str, node: SocketAddr, hardware: [[u8; 6]; 2], source: Ipv4Addr, target: SocketAddr) {
     let SocketAddr::V4(inner) = target else { panic!("{target}") };
     let datagram = [&[0, 99][..], &inner.port().to_be_bytes(), &[0, 9, 0, 0, b'?']].concat();
     let mut head = [&[0x45, 0, 0, 29, 0, 7, 0, 0, 64, 17, 0, 0][..], &source.octets(), &inner.ip().octets()].concat();
@@ -70,7 +75,7 @@ pub fn send_frame(pid: &str, node: SocketAddr, hardware: [u8; 6], source: Ipv4Ad
     let sum = !u16::try_from((sum & 0xffff) + (sum >> 16)).unwrap();
     head[10..12].copy_from_slice(&sum.to_be_bytes());
     let network = 4210_u32 << 8;
-    let vxlan = [&[8, 0, 0, 0][..], &network.to_be_bytes(), &hardware, &[2, 0, 0, 0, 0, 1, 8, 0], &head, &datagram];
+    let vxlan = [&[8, 0, 0, 0][..], &network.to_be_bytes(), hardware.as_flattened(), &[8, 0], &head, &datagram];
     let frame: String = vxlan.concat().iter().map(|byte| format!("{byte:02x}")).collect();
     play(
         "send",
