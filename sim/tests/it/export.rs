@@ -95,7 +95,7 @@ fn file_has_what_serves_and_comments_on_the_rest() {
         .iter()
         .map(|instance| format!("{} {}", instance.service, plan.hosts[instance.host].name))
         .collect();
-    assert_eq!(instances, ["db f1", "shop f1", "shop f1", "web a1"]);
+    assert_eq!(instances, ["db f1", "mail a1", "shop f1", "shop f1", "web a1"]);
 }
 
 #[test]

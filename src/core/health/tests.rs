@@ -25,11 +25,11 @@ url enabled 5 2 3            # Results count in a row, but the first pass is eno
    0 restarted   enabled    0
    0 fail:a      enabled    2
    5 pass        enabled    5
-  10 fail:a      enabled    5
-  15 fail:a      failed:a   5
-  20 pass        failed:a   5
-  25 pass        failed:a   5
-  30 pass        enabled    5
+  60 fail:a      enabled    5
+  65 fail:a      failed:a   5
+  70 pass        failed:a   5
+  75 pass        failed:a   5
+  80 pass        enabled    5
 
 url enabled                  # A server that serves stays in use until its new check has a result. That result decides.
    0 changed     enabled    0
