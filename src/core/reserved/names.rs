@@ -240,7 +240,8 @@ mod tests {
         }
         let registers = NAMES.iter().filter(|name| name.carrier == Carrier::Register);
         for Name { text, since, .. } in registers {
-            assert!(*since <= 4 || text.starts_with("gossipd/"), "users may have {text} already");
+            let is_below_old_prefix = text.starts_with("gossipd/") || text.starts_with("gossipd.cluster/");
+            assert!(*since <= 4 || is_below_old_prefix, "users may have {text} already");
         }
         assert_eq!(["release/web", "service/web", "/services/web"].map(reserved_prefix), [None; 3]);
     }
