@@ -139,14 +139,17 @@ impl Check {
             match &self.target {
                 Target::Tcp => connect.await.map(drop),
                 Target::Http(path) => self.get(connect.await?, path).await,
-                Target::Https(path) => {
-                    let stream = unverified_tls::connect(connect.await?, &self.host).await;
-                    self.get(stream.map_err(|error| format!("TLS: {error}"))?, path).await
-                }
+                // On the heap: each check would otherwise have the size of a TLS connection.
+                Target::Https(path) => Box::pin(self.get_over_tls(connect.await?, path)).await,
                 Target::BadPort(url) => Err(bad_port(url)),
             }
         };
         timeout(self.timeout, attempt).await.unwrap_or_else(|_| Err(format!("no answer within {:?}", self.timeout)))
+    }
+
+    async fn get_over_tls(&self, stream: TcpStream, path: &str) -> Result<(), String> {
+        let stream = unverified_tls::connect(stream, &self.host).await.map_err(|error| format!("TLS: {error}"))?;
+        self.get(stream, path).await
     }
 
     async fn get(&self, stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> Result<(), String> {

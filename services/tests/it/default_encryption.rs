@@ -266,7 +266,7 @@ fn upgrade_gives_running_tasks_the_smaller_packets_and_keeps_open_connections() 
 
             let host = first.host;
             let cells = std::cell::RefCell::new(&mut *machines);
-            assert_connections_last(&host.namespace, &host.dir, "127.0.0.1:8090", &|| {
+            assert_connections_last(&host.namespace, &host.dir, "127.0.0.1:8090", || {
                 let mut machines = cells.borrow_mut();
                 machines.iter_mut().for_each(|machine| machine.install(present_programs()));
                 for machine in &**machines {

@@ -12,11 +12,8 @@ use crate::skip::skip;
 use crate::three_hosts::wait_for_replicas;
 
 /// The tools whose output the mesh reads, each with the arguments of its questions. A pass tells only its first error, so they fail in groups.
-const QUESTIONS: [&[(&str, &str)]; 3] = [
-    &[("ip", "*-j*")],
-    &[("bridge", "*-j*"), ("nft", "*list*")],
-    &[("iptables", "-V"), ("iptables-save", "*")],
-];
+const QUESTIONS: [&[(&str, &str)]; 3] =
+    [&[("ip", "*-j*")], &[("bridge", "*-j*"), ("nft", "*list*")], &[("iptables", "-V"), ("iptables-save", "*")]];
 
 /// Puts a script in the place of a tool. It runs `lines` for the agent only, with the real tool in `$real`.
 fn stand_in(host: &Host, tool: &str, lines: &str) {

@@ -157,7 +157,7 @@ impl NodeUnderTest {
     }
 
     pub(crate) fn handle_datagram(&mut self, now: Now, datagram: &mut [u8]) {
-        either!(self, node_mut, node => _ = node.handle_datagram(now, datagram));
+        either!(self, node_mut, node => { node.handle_datagram(now, datagram); });
     }
 
     pub(crate) fn handle_refused(&mut self, now: Now, to: SocketAddr) {

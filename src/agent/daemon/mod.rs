@@ -42,7 +42,6 @@ use tokio::time::{sleep, timeout};
 use self::appliers::Appliers;
 use self::completion::{Completion, FORMING};
 use self::unattended::SeedState;
-use super::checker::Checker;
 use super::config::{ChosenProfile, OnTerminate, Settings};
 use super::endpoints::upkeep;
 use super::event_log::EventLog;
@@ -723,16 +722,9 @@ impl Daemon {
         let (listeners, moved) = mpsc::channel(1);
         let server = tokio::spawn(rpc_server::serve(tcp, moved, Arc::clone(&service), stopped.clone()));
         let maintenance = tokio::spawn(maintain(Arc::clone(&trust), core.clone(), self.state.clone(), stopped.clone()));
-        let (checker, requests) = Checker::new();
-        let checks = upkeep::run(
-            core.clone(),
-            Arc::clone(&event_log),
-            Arc::clone(&ports),
-            (checker.clone(), requests),
-            stopped.clone(),
-        );
+        let (checker, checks) = upkeep::start(core.clone(), Arc::clone(&event_log), Arc::clone(&ports), &stopped);
         let restore = services_data::restore(core.clone(), self.state.clone(), stopped.clone());
-        let mut tasks = vec![core_task, server, maintenance, tokio::spawn(checks), tokio::spawn(restore)];
+        let mut tasks = vec![core_task, server, maintenance, checks, tokio::spawn(restore)];
         tasks.push(tokio::spawn(Arc::clone(&self.appliers).expire(core.clone(), stopped.clone())));
         let system = interface_addrs();
         if let Some(left) = forming {

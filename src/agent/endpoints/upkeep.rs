@@ -8,6 +8,7 @@ use gossipd_core::record::Version;
 use gossipd_core::record::network::NetworkId;
 use gossipd_core::wire::endpoint_delta::Scope;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::check_logins::strip_stored;
@@ -22,8 +23,18 @@ use crate::agent::protocol_task::handle::CoreHandle;
 /// Pause after a change in the cluster before this node's endpoints are read again.
 const SETTLE_TIME: Duration = Duration::from_millis(10);
 
-/// Runs until `stop` becomes true or its sender is dropped.
-pub(in crate::agent) async fn run(
+/// Starts the task. It runs until `stop` becomes true or its sender is dropped.
+pub(in crate::agent) fn start(
+    core: CoreHandle,
+    event_log: Arc<EventLog>,
+    ports: Arc<PortWatch>,
+    stop: &watch::Receiver<bool>,
+) -> (Checker, JoinHandle<()>) {
+    let (checker, requests) = Checker::new();
+    (checker.clone(), tokio::spawn(run(core, event_log, ports, (checker, requests), stop.clone())))
+}
+
+async fn run(
     core: CoreHandle,
     event_log: Arc<EventLog>,
     ports: Arc<PortWatch>,

@@ -36,7 +36,7 @@ impl Gateway<'_> {
     }
 
     fn has_signed_for(self, other: Self) -> bool {
-        let address = other.0.addresses.first().and_then(|address| address.to_string().split('/').next()?.parse().ok());
+        let address = other.0.addresses.first().and_then(|address| address.split('/').next()?.parse().ok());
         let sealed = self.0.labels.get(SEALED_LABEL).map(|text| Sealed::parse(text));
         sealed.zip(address).is_some_and(|(sealed, address): (_, Ipv4Addr)| sealed.has(address))
     }

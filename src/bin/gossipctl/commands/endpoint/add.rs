@@ -153,9 +153,7 @@ async fn replaced_ports(client: &Client, network: &str, spec: &EndpointSpec) -> 
 
 /// Runs `endpoint add`.
 pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure> {
-    let AddArgs {
-        port, publish, network, address, task, label, check, check_command, waiting, service, command, ..
-    } = &args;
+    let AddArgs { port, publish, network, address, task, label, check, check_command, service, command, .. } = &args;
     let mut labels: std::collections::BTreeMap<_, _> = label.iter().cloned().collect();
     labels.extend(args.traffic.clone().settings().labels());
     let settings = CheckSettings {
@@ -194,33 +192,7 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         shared_ports::refuse_new(&client, service, publish).await?;
     }
     if command.is_empty() && check_command.is_none() {
-        let replaced = replaced_ports(&client, network, &spec).await;
-        let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
-        let began = Instant::now();
-        let EndpointsResponse { endpoints, seen } = client.set_endpoints(network, &request, waiting.wait).await?;
-        if check.is_some() && seen.unconfirmed.is_empty() && waiting.wait.is_some_and(|wait| began.elapsed() >= wait) {
-            warn(&format!(
-                "the new check of {service} may have no result yet, and the endpoint stays in use until it has one"
-            ));
-        }
-        if let Some(ports) = replaced {
-            warn(&format!(
-                "{service} had {ports} here until now; to have both, add one of them with --task and another name"
-            ));
-        }
-        let mut outcome =
-            Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
-        for endpoint in &endpoints {
-            if let Some(reason) = endpoint.labels.get(CHECK_FAILURE_LABEL).filter(|_| check.is_some()) {
-                outcome.warnings.push(format!("the check of {service} fails, so it gets no traffic: {reason}"));
-            }
-            if let Listens::OnLoopbackOnly(finding) = loopback::probe(endpoint).await {
-                outcome.warnings.push(format!("{}; {}", finding.what, finding.remedy));
-            }
-        }
-        outcome.warnings.extend(blocked_ports(&endpoints).await);
-        outcome.failures.extend(unconfirmed(&client, service, &seen.unconfirmed).await);
-        return Ok(outcome);
+        return store(&client, &args, spec).await;
     }
     let lease = LeaseRequest { network: network.clone(), endpoints: vec![spec], grace: None };
     let check = check_command.clone().map(|command| CommandCheck {
@@ -234,6 +206,37 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
         },
     });
     hold(&client, lease, check, command).await
+}
+
+/// Writes an endpoint that stays until it is removed.
+async fn store(client: &Client, args: &AddArgs, spec: EndpointSpec) -> Result<Outcome, Failure> {
+    let AddArgs { network, check, waiting, service, .. } = args;
+    let replaced = replaced_ports(client, network, &spec).await;
+    let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
+    let began = Instant::now();
+    let EndpointsResponse { endpoints, seen } = client.set_endpoints(network, &request, waiting.wait).await?;
+    if check.is_some() && seen.unconfirmed.is_empty() && waiting.wait.is_some_and(|wait| began.elapsed() >= wait) {
+        warn(&format!(
+            "the new check of {service} may have no result yet, and the endpoint stays in use until it has one"
+        ));
+    }
+    if let Some(ports) = replaced {
+        warn(&format!(
+            "{service} had {ports} here until now; to have both, add one of them with --task and another name"
+        ));
+    }
+    let mut outcome = Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
+    for endpoint in &endpoints {
+        if let Some(reason) = endpoint.labels.get(CHECK_FAILURE_LABEL).filter(|_| check.is_some()) {
+            outcome.warnings.push(format!("the check of {service} fails, so it gets no traffic: {reason}"));
+        }
+        if let Listens::OnLoopbackOnly(finding) = loopback::probe(endpoint).await {
+            outcome.warnings.push(format!("{}; {}", finding.what, finding.remedy));
+        }
+    }
+    outcome.warnings.extend(blocked_ports(&endpoints).await);
+    outcome.failures.extend(unconfirmed(client, service, &seen.unconfirmed).await);
+    Ok(outcome)
 }
 
 /// The labels that say how the endpoint was registered, and whether the daemon watches its port.
@@ -337,6 +340,10 @@ async fn hold(
     if is_own {
         remove(client, id.get()).await;
     }
+    outcome_of(status)
+}
+
+fn outcome_of(status: std::io::Result<ExitStatus>) -> Result<Outcome, Failure> {
     let status = status.map_err(|error| Failure::new(Exit::Failed, format!("cannot wait for the command: {error}")))?;
     // As a shell does it.
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
