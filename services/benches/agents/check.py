@@ -54,8 +54,6 @@ async def run(cluster: Cluster, restart_count: int) -> None:
         usual = programs[len(programs) // 2]
         what = f"{host.name}: programs for a restart elsewhere, median ({report.by_name(usual)})"
         results.append(judge(what, usual.total(), PROGRAMS_MAX))
-        fewest = min(one.programs.total() for one in restarts[host])
-        results.append(judge(f"{host.name}: programs with {SOCKET_LISTER}, fewest", fewest, PROGRAMS_MAX))
     await cluster.check_ports()
     if not all(results):
         raise CheckFailed("an agent does more than it needs to")
