@@ -52,9 +52,12 @@ fn forty_large_writes_need_few_connections() {
 fn kept_connection_ends_with_a_demotion_or_a_removal() {
     for (role, change) in [("manager", &["node", "demote", "b"][..]), ("worker", &["node", "rm", "--force", "b"])] {
         let [a, b] = pair(role);
-        write_large(&a, 1);
+        // A connection that is still in its handshake is not kept, and belongs to no node yet.
+        let mut writes = 1..;
         let kept = wait_for("a kept connection", || {
-            Some(clients_of(&a)).filter(|open| !open.is_empty()).ok_or_else(String::new)
+            let before = clients_of(&a);
+            write_large(&a, writes.next().unwrap());
+            Some(&before & &clients_of(&a)).filter(|open| !open.is_empty()).ok_or_else(String::new)
         });
         // A stopped client closes nothing itself. The connection would stay for a minute.
         b.signal(nix::sys::signal::Signal::SIGSTOP);
