@@ -177,7 +177,11 @@ fn nodes_count_that_join_just_before_a_removal_or_through_a_remaining_manager() 
     let later = join_as_manager("later", &late, &[&cluster.first, &cluster.second]);
     let worker = Node::started("worker");
     worker.join(&later, "worker");
-    assert!(ca(&cluster.first).change.is_some());
+    // The new managers do not list the node that is down. They would lock it out if they went on.
+    let away = stored_id(&cluster.away).parse().unwrap();
+    for manager in [&cluster.first, &late, &later] {
+        assert!(ca(manager).change.unwrap().waiting.contains(&away));
+    }
 
     cluster.away.start();
     wait_rotated(&[&cluster.first, &cluster.second, &cluster.away, &unknown, &late, &later, &worker], &cluster.old_ca);

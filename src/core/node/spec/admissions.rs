@@ -94,6 +94,11 @@ impl Roll {
         self.is_open() || self.nodes.contains(&node)
     }
 
+    /// The nodes for which a manager has signed.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().copied()
+    }
+
     /// Whether all that the step's signer has written first is here.
     pub fn is_complete(&self) -> bool {
         self.state != State::Incomplete

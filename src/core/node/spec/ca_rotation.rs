@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Spec;
+use super::admissions::Roll;
 use super::store::{Outcome, StoredSpec, TrustedCas};
 use crate::node::context::Context;
 use crate::node::members::member::Member;
@@ -252,8 +253,22 @@ impl Spec {
         };
         let is_waited_for = |status, meta| status != Status::Left && !is_done(meta);
         let has_old_proofs = phase == CaPhase::Use && self.store.all().any(|held| held.ca != tag);
+        let unlisted = self.unlisted_on_roll(own.swim.identity.id, members);
         let own = (is_waited_for(own.status, own.meta.as_ref()) || has_old_proofs).then_some(own.swim.identity.id);
         let others = members.iter().filter(|member| is_waited_for(member.status, member.meta));
-        others.map(|member| member.swim.identity.id).chain(own).collect()
+        others.map(|member| member.swim.identity.id).chain(unlisted).chain(own).collect()
+    }
+
+    /// A node that joins learns of no member that is down, so a new manager would end the rotation without it. The roll has such
+    /// members, but also those that have left since. So they count only while the roll's first signer, which can tell, is a manager.
+    fn unlisted_on_roll(&self, me: NodeId, members: &MemberList) -> impl Iterator<Item = NodeId> {
+        let is_other_manager = |id| {
+            let member = members.get(id).filter(|member| id != me && member.status != Status::Left);
+            member.is_some_and(|member| member.role() == Some(Role::Manager))
+        };
+        let roll = self.store.rolls().all().last().filter(|roll| is_other_manager(roll.since.signer));
+        let is_unlisted =
+            move |id: &NodeId| *id != me && members.get(*id).is_none() && self.store.removal(*id).is_none();
+        roll.into_iter().flat_map(Roll::nodes).filter(is_unlisted)
     }
 }
