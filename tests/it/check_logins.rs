@@ -1,14 +1,10 @@
 //! A login in the URL of a check reaches no other node.
 
 use std::fs;
-use std::net::TcpListener;
 
 use serde_json::json;
 
-use crate::harness::{
-    GOSSIPD, Node, Output, Running, command, present_programs, start_cluster, wait_for, wait_for_output,
-};
-use crate::released_programs::released_programs;
+use crate::harness::{GOSSIPD, Node, Output, command, start_cluster, wait_for};
 
 const URL: &str = "http://monitor:pass@word@127.0.0.1:9/health?mail=a@b";
 const STRIPPED: &str = "http://127.0.0.1:9/health?mail=a@b";
@@ -44,37 +40,4 @@ fn commands_refuse_a_login_and_the_daemon_strips_it() {
     for task in ["api", "file"] {
         wait_for_check(&nodes[1], task, STRIPPED);
     }
-}
-
-#[test]
-#[ignore = "needs the released programs"]
-fn upgrade_strips_stored_logins_and_keeps_states_and_wrapped_servers() {
-    let Some(released) = released_programs() else { return };
-    let mut node = Node::new("a");
-    node.set_programs(&released);
-    write_file(&node);
-    node.start();
-    node.init();
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = server.local_addr().unwrap();
-    node.ctl(&["endpoint", "add", "stored", "--port", "9", "--check", URL]).ok();
-    let check = format!("tcp://user:password@{address}");
-    let wrap = ["endpoint", "add", "wrapped", "--port", "9", "--check", &check, "--", "sleep", "600"];
-    let mut wrapper = Running::start(&mut node.ctl_command(&wrap));
-    wait_for_check(&node, "wrapped", &check);
-    wait_for_check(&node, "file", URL);
-    node.ctl(&["endpoint", "disable", "file"]).ok();
-
-    node.set_programs(present_programs());
-    node.terminate_and_restart();
-    for task in ["stored", "file"] {
-        wait_for_check(&node, task, STRIPPED);
-    }
-    wait_for_check(&node, "wrapped", &format!("tcp://{address}"));
-    wait_for_output(&node, &["endpoint", "ls", "--usable"], "wrapped");
-    assert_eq!(node.get("/v1/endpoints/file").json()["state"], "disabled");
-    assert!(wrapper.0.try_wait().unwrap().is_none());
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(wrapper.0.id().cast_signed()), nix::sys::signal::SIGTERM)
-        .unwrap();
-    wrapper.0.wait().unwrap();
 }

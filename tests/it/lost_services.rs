@@ -333,9 +333,9 @@ fn released_version_starts_beside_the_file_of_outages_and_leaves_it() {
 
 #[tokio::test]
 #[ignore = "needs the released programs"]
-async fn released_version_lists_a_report_with_subjects_without_them() {
+async fn released_version_lists_the_subjects_of_a_report_too() {
     let Some(released) = released_programs() else { return };
-    for (programs, services) in [(present_programs().to_owned(), vec!["web"]), (released.to_path_buf(), vec![])] {
+    for programs in [present_programs().to_owned(), released.to_path_buf()] {
         let mut node = Node::new("a");
         node.set_programs(&programs);
         node.start();
@@ -348,7 +348,7 @@ async fn released_version_lists_a_report_with_subjects_without_them() {
         let findings = client.status().await.unwrap().findings;
         let finding = findings.iter().find(|finding| finding.code == FindingCode::TasksFailing).unwrap();
         assert_eq!(finding.what, "no room");
-        assert_eq!(finding.services, services);
+        assert_eq!(finding.services, ["web"]);
     }
 }
 
