@@ -140,6 +140,24 @@ fn node_that_a_removed_manager_admits_gets_nothing_until_it_joins_with_a_new_tok
 }
 
 #[test]
+#[ignore = "slow"]
+fn such_a_node_can_take_over_a_cluster_that_has_lost_its_managers() {
+    let mut cluster = Cluster::new();
+    let stranger = cluster.admit_stranger();
+    cluster.assert_has_no_rights(&stranger);
+    cluster.first.kill();
+    cluster.second.kill();
+
+    let forced = stranger.ctl(&["init", "--force-new-cluster", "--force"]);
+    assert_eq!(forced.code, 0, "{forced:?}");
+    stranger.ctl(&["register", "set", "after", "takeover"]).ok();
+    cluster.away.start();
+    assert_eq!(cluster.away.try_join(&stranger.token("worker"), &[&stranger.addr().to_string()]).code, 0);
+    wait_rotated(&[&stranger, &cluster.away], &cluster.old_ca);
+    assert_eq!(cluster.away.ctl(&["register", "get", "after"]).ok(), "takeover\n");
+}
+
+#[test]
 fn further_rotations_do_not_admit_such_a_node_and_its_removal_ends_the_wait() {
     let mut cluster = Cluster::new();
     let stranger = cluster.admit_stranger();

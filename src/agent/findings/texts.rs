@@ -211,7 +211,7 @@ impl MemberFacts {
                     "no remaining manager has admitted {}: such a node may have joined through the former manager, so it gets no manager's rights and no new certificate, and the CA rotation waits for it",
                     list(&self.not_admitted)
                 ),
-                "if you know the machine, run 'gossipctl join-token worker' or 'gossipctl join-token manager' on a manager, and there the command that it prints; otherwise run 'gossipctl node rm --force NODE' on a manager",
+                "if you know the machine, upgrade it if it is older than 0.12.0, run 'gossipctl join-token worker' or 'gossipctl join-token manager' on a manager, and there the command that it prints; otherwise run 'gossipctl node rm --force NODE' on a manager",
             ),
             Code::AutolockTokenFile => self.autolock.report_token_file(),
             Code::TokenOutdated => {

@@ -149,10 +149,16 @@ impl Rolls {
         };
         // Only the CAs of steps that count are new CAs. Otherwise a stranger would admit itself under a CA of its own.
         let mut rolls = Self::default();
+        let mut founders: Vec<Timestamp> = Vec::new();
         for step in steps {
-            let Some(ca) = tag(step).filter(|_| !rolls.voids(step)) else { continue };
+            // `init --force-new-cluster` signs its step under the new CA. A node trusts that CA only if an operator has told it to.
+            let is_forced = tag(step) == Some(step.ca);
+            let Some(ca) = tag(step).filter(|_| is_forced || !rolls.voids(step)) else { continue };
+            founders.extend(is_forced.then_some(step.spec.timestamp));
             for roll in &mut rolls.0 {
                 *roll = Roll::read(roll.since, roll.deadline_ms, [roll.cas.as_slice(), &[ca]].concat(), registers);
+                let later = founders.iter().filter(|founder| **founder > roll.since);
+                Arc::make_mut(&mut roll.nodes).extend(later.map(|founder| founder.signer));
             }
             let SpecEntry { timestamp, deadline_ms, .. } = *step.spec;
             rolls.0.extend(deadline_ms.map(|deadline_ms| Roll::read(timestamp, deadline_ms, vec![ca], registers)));

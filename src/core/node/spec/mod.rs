@@ -394,7 +394,8 @@ impl Spec {
             let is_own = matches!(entry.value, SpecValue::Availability(_)) && entry.subject == Subject::Node(me);
             return Err(if is_own { SpecChangeError::WorkerMayOnlyPause } else { SpecChangeError::NotManager });
         }
-        if store.rolls().refuses(entry, self.anchors.issuer(self.credential.certificate()).unwrap_or_default()) {
+        // The CA of `init --force-new-cluster` is not trusted yet.
+        if self.anchors.issuer(self.credential.certificate()).is_some_and(|ca| store.rolls().refuses(entry, ca)) {
             return Err(SpecChangeError::NotAdmitted);
         }
         if let Subject::Node(node) = entry.subject {
