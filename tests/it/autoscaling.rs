@@ -295,7 +295,8 @@ fn node_that_has_lost_half_of_the_members_at_once_forgets_none() {
     sleep(Duration::from_secs(20));
     assert_eq!(nodes[0].members().unwrap().len(), 4);
     wait_for_text(&nodes[0], "forget_after has no effect", true);
-    nodes[0].ctl(&["node", "rm", "w2", "w3"]).ok();
+    // The other one is forgotten then, at any moment.
+    nodes[0].ctl(&["node", "rm", "w2"]).ok();
     wait_for_text(&nodes[0], "Findings: none", true);
 }
 
