@@ -71,7 +71,9 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::KeepAllChanges => ("S44@16-patient", "Q3"),
         Mutant::ReadyBeforeTable => ("S23b@patient", "P5"),
         Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync | Mutant::HearingEndsIsolation => ("S46@5", "Answers"),
-        Mutant::TrustEmptyNetwork | Mutant::IgnoreClaims | Mutant::AdmitStrangers => ("hunt", "Told"),
+        Mutant::TrustEmptyNetwork | Mutant::IgnoreClaims | Mutant::AdmitStrangers | Mutant::SkipMark => {
+            ("hunt", "Told")
+        }
         Mutant::NeverCutOff | Mutant::NoNearChecks => ("hunt", "Answers"),
         Mutant::ReturnNeedsUdp => ("S9c@patient", "new_generations"),
         Mutant::AcceptRemoved => ("S37@cut-off-patient", "Removed"),
@@ -98,9 +100,9 @@ pub fn search(mutant: Mutant, seeds: u64) -> Result<SearchResult, String> {
     let (scenario, variant) = catalogue::find(scenario)?;
     let variant = variant.unwrap_or_else(|| scenario.default_variant());
     let mut also = BTreeSet::new();
-    // Only the full runs of a hunt have all kinds of faults. But strangers have an episode of the short runs, which cost a tenth.
+    // Only the full runs of a hunt have all kinds of faults. But strangers and turns have episodes of the short runs, which cost a tenth.
     let (count, step) = match mutant {
-        Mutant::AdmitStrangers => (seeds * FULL_EVERY, 1),
+        Mutant::AdmitStrangers | Mutant::SkipMark => (seeds * FULL_EVERY, 1),
         _ => (seeds, if is_hunt { FULL_EVERY } else { 1 }),
     };
     for seed in (1..=count).map(|number| number * step) {

@@ -359,6 +359,7 @@ impl Run {
             }
             Step::Look => {
                 self.world.follow_ca_rotation();
+                self.world.keep_deployed();
                 self.world.look_at_promises();
             }
             Step::Measure => {

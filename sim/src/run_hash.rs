@@ -92,6 +92,7 @@ impl RunHash {
                 self.ip(*addr);
                 [old, new].into_iter().for_each(|conflict| self.conflict(conflict.as_ref()));
             }
+            Event::Bookkeeping { change, .. } => self.change(change),
             Event::Removed(spec) => self.number(spec.timestamp.at.bits()),
             Event::Acked { nonce } | Event::ReachabilityTested { nonce } => self.number(u64::from(*nonce)),
             Event::Joined { with } => self.bytes(with.as_bytes()),

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use gossipd_core::node::{Member, Node};
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState};
+use gossipd_core::reserved::is_bookkeeping;
 
 /// Names share so many stamps. A name that shares its stamp is only looked up more often.
 const STAMPS: usize = 16_384;
@@ -127,7 +128,7 @@ impl Directory {
         }
         let tables = node.endpoints();
         for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {
-            directory.endpoint_changed(name, None, body.endpoint().ok().as_ref());
+            directory.endpoint_changed(name, None, body.endpoint().ok().filter(|it| !is_bookkeeping(it)).as_ref());
         }
         directory
     }

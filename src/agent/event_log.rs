@@ -152,6 +152,11 @@ impl EventLog {
         self.signal.send_modify(|count| *count += 1);
     }
 
+    /// Wakes the readers for a change that has no revision.
+    pub(super) fn wake(&self) {
+        self.signal.send_modify(|count| *count += 1);
+    }
+
     /// How well this node knows its cluster.
     pub(super) fn view(&self) -> View {
         self.log().view

@@ -2,7 +2,8 @@
 //!
 //! - It covers the endpoints of `gossipctl endpoint add` and of the services directory that have no check, at addresses of this machine.
 //! - It asks the kernel for its listeners, once for all endpoints, and opens no connection.
-//! - A port on which no server has listened is left alone, as a firewall rule may lead it elsewhere.
+//! - A port on which no server has listened is left alone, as a firewall rule may lead it elsewhere. A [`Mark`] names such endpoints,
+//!   so that no deploy on another node counts on them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,18 +11,19 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use gossipd_core::driver::OwnEndpoint;
+use gossipd_core::driver::{Driver, OwnEndpoint, Terms};
 use gossipd_core::health::{self, CHECK_INTERVAL_DEFAULT, Event, Health, Rhythm, SilentPort, Source, State};
 use gossipd_core::listeners::Listeners;
 use gossipd_core::node::{Node, Write};
-use gossipd_core::record::network::{Endpoint, EndpointState, Protocol};
-use gossipd_core::reserved::{FILE_LABEL, Failure, is_held};
+use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId, Protocol};
+use gossipd_core::reserved::{FILE_LABEL, Failure, IDLE_TASK, Mark, is_held};
 use gossipd_core::traffic::is_only_silent;
 use nix::errno::Errno;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::agent::blocking::off_thread;
+use crate::agent::endpoints::writes::{drafted, id_of_task};
 use crate::agent::mutex::lock;
 use crate::agent::net::addresses::{InterfaceAddr, interface_addrs, is_local};
 use crate::agent::own_endpoints::{self, Own, Updates};
@@ -86,6 +88,16 @@ impl Memory {
         let (port, _) = ports.find(|(port, listens)| !listens && listened.ports.contains(port))?;
         let is_elsewhere = sockets.listeners.addresses(port).any(|ip| ip.is_unspecified() || ip.is_loopback());
         Some(SilentPort { port, is_elsewhere })
+    }
+
+    /// The watched endpoints on whose ports no server has listened.
+    fn idle(&self, own: &Own, sockets: &Sockets) -> Vec<EndpointId> {
+        let is_idle = |(key, endpoint): &(&OwnEndpoint, &Endpoint)| {
+            self.wants_watch(endpoint) == Some(true)
+                && !self.listened.contains_key(key)
+                && !sockets.ports(endpoint).is_empty()
+        };
+        own.endpoints.iter().filter(is_idle).map(|((_, id), _)| *id).take(Mark::ENDPOINTS_MAX).collect()
     }
 
     /// Notes the ports that have a server now, and forgets the endpoints that are not watched any more.
@@ -179,7 +191,10 @@ impl PortWatch {
             };
             let mut pause = CHECK_INTERVAL_DEFAULT;
             match if is_needed { Some(off_thread(Sockets::read).await) } else { None } {
-                None => lock(&self.memory).off = None,
+                None => {
+                    lock(&self.memory).off = None;
+                    tell_idle(core, Vec::new()).await;
+                }
                 Some(Err(error)) if is_passing(&error) => {}
                 // Without a list, no port counts as silent.
                 Some(read) => {
@@ -190,6 +205,8 @@ impl PortWatch {
                     }
                     pause = self.report(core, &own, sockets, &mut states, began.elapsed()).await?;
                     self.store(&mut stored);
+                    let idle = sockets.map(|sockets| lock(&self.memory).idle(&own, sockets));
+                    tell_idle(core, idle.unwrap_or_default()).await;
                 }
             }
 
@@ -249,6 +266,20 @@ impl PortWatch {
 fn is_passing(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM | Errno::ENOBUFS))
+}
+
+/// Publishes the idle endpoints if they have changed. The watch does not wait for the disk, and the next look repeats a write that has failed.
+async fn tell_idle(core: &CoreHandle, idle: Vec<EndpointId>) {
+    let work = move |driver: &mut Driver<_>, now| {
+        let node = driver.node();
+        let id = id_of_task(node.identity().id, NetworkId::HOST, IDLE_TASK);
+        let wanted = (!idle.is_empty()).then(|| Mark { idle, ..Mark::default() }.carrier(IDLE_TASK.to_owned()));
+        if drafted(node, NetworkId::HOST, id) != wanted {
+            let write = Write::Set { network: NetworkId::HOST, endpoints: vec![(id, wanted)] };
+            let _ = driver.write(now, write, Terms::Plain, oneshot::channel().0);
+        }
+    };
+    let _ = core.drive(work).await;
 }
 
 async fn record(core: &CoreHandle, (network, id): OwnEndpoint, failure: Option<Failure>) -> Result<(), Stopped> {

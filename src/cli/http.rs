@@ -93,7 +93,11 @@ async fn serve_connection<B, F>(
     let end = Arc::new(Notify::new());
     idle.lock().insert(number, (Instant::now(), Arc::clone(&end)));
     let shared = (Arc::clone(idle), Arc::clone(&end));
-    let service = service_fn(move |request| {
+    let peer = stream.peer_addr().ok();
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        if let Some(peer) = peer {
+            request.extensions_mut().insert(peer);
+        }
         let ((idle, end), response) = (shared.clone(), answer(request));
         idle.lock().remove(&number);
         async move {

@@ -124,7 +124,7 @@ fn list(node: &Node, filter: &Filter, mark: impl Fn(NodeId, NetworkId) -> Option
     }
     for network in tables.networks().filter(|network| filter.wants_network(*network)) {
         if filter.wants_topic(Topic::Endpoints) {
-            let all = tables.endpoints(network);
+            let all = tables.endpoints(network).filter(|(_, body)| !body.is_bookkeeping());
             items.extend(
                 all.map(|(name, body)| SnapshotItem::Endpoint(name, body.clone(), down_nodes.since(name.owner))),
             );

@@ -16,22 +16,22 @@ use crate::harness::{
 use crate::port_watch::{Server, state, wait_for_state};
 use crate::web::WebServer;
 
-const DISABLE: [&str; 4] = ["endpoint", "disable", "--service", "web"];
-const ENABLE: [&str; 4] = ["endpoint", "enable", "--service", "web"];
+pub(crate) const DISABLE: [&str; 4] = ["endpoint", "disable", "--service", "web"];
+pub(crate) const ENABLE: [&str; 4] = ["endpoint", "enable", "--service", "web"];
 
-fn with<'a>(command: &[&'a str], more: &[&'a str]) -> Vec<&'a str> {
+pub(crate) fn with<'a>(command: &[&'a str], more: &[&'a str]) -> Vec<&'a str> {
     [command, more].concat()
 }
 
 /// A command that has said what it waits for.
-struct Waiting {
-    process: Running,
+pub(crate) struct Waiting {
+    pub process: Running,
     _stderr: BufReader<ChildStderr>,
 }
 
 impl Waiting {
     #[track_caller]
-    fn start(node: &Node, args: &[&str], what: &str) -> Self {
+    pub(crate) fn start(node: &Node, args: &[&str], what: &str) -> Self {
         let mut process = Running(node.ctl_command(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         let mut stderr = BufReader::new(process.0.stderr.take().unwrap());
         let mut said = String::new();
@@ -42,19 +42,19 @@ impl Waiting {
     }
 
     #[track_caller]
-    fn succeeds(mut self) {
+    pub(crate) fn succeeds(mut self) {
         assert!(self.process.0.wait().unwrap().success());
     }
 }
 
 #[track_caller]
-fn fails(node: &Node, args: &[&str], texts: &[&str]) {
+pub(crate) fn fails(node: &Node, args: &[&str], texts: &[&str]) {
     let output = node.ctl(args);
     assert!(output.code == 1 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
 }
 
 /// A `render` whose command fails while the file `broken` exists, and copies the text to `loaded` otherwise.
-fn proxy(node: &Node, more: &[&str]) -> Running {
+pub(crate) fn proxy(node: &Node, more: &[&str]) -> Running {
     let exec = "test ! -e broken && cp out loaded";
     let mut render = node.ctl_command(&["render", "--template", "nginx", "--service", "web", "--output", "out"]);
     let running = Running::start(render.args(["--exec", exec]).args(more).current_dir(node.dir()));
@@ -66,7 +66,7 @@ fn is_loaded(proxy: &Node, server: &Server) -> bool {
     fs::read_to_string(proxy.dir().join("loaded")).unwrap().contains(&server.addr.to_string())
 }
 
-fn web_cluster(names: &[&str]) -> (Vec<Node>, Vec<Server>) {
+pub(crate) fn web_cluster(names: &[&str]) -> (Vec<Node>, Vec<Server>) {
     let nodes = start_cluster(names);
     let servers = nodes.iter().map(|node| Server::registered(node, "web")).collect();
     (nodes, servers)
@@ -182,7 +182,13 @@ fn last_server_waits_for_its_turn_and_a_timeout_changes_nothing() {
     let (mut nodes, _servers) = web_cluster(&["one", "two", "three"]);
     nodes[0].ctl(&["endpoint", "rm", "web", "--wait"]).ok();
     nodes[1].ctl(&DISABLE).ok();
-    let advice = ["nothing was changed", "web", "on two", "--force", "gossipctl node rm"];
+    let advice = [
+        "nothing was changed",
+        "web",
+        "on two (disabled)",
+        "--force",
+        "'gossipctl endpoint enable --service web' on two",
+    ];
     fails(&nodes[2], &with(&DISABLE, &["--timeout", "1s", "--detach"]), &advice);
     fails(&nodes[0], &["node", "drain", "--timeout", "1s", "three"], &advice);
     assert_eq!(nodes[0].ctl(&["endpoint", "ls", "--usable", "-q"]).ok().lines().count(), 1);
@@ -202,6 +208,12 @@ fn last_server_waits_for_its_turn_and_a_timeout_changes_nothing() {
     nodes[1].ctl(&ENABLE).ok();
     nodes[2].kill();
     fails(&nodes[1], &with(&DISABLE, &["--timeout", "1s"]), &["on three"]);
+    wait_for_output(&nodes[1], &["members"], "Down");
+    let said = nodes[1].ctl(&with(&DISABLE, &["--timeout", "1s"])).stderr;
+    assert!(
+        said.contains("three (down)") && said.contains("'gossipctl node rm three'") && !said.contains("there"),
+        "{said}"
+    );
     wait_for_output(&nodes[0], &["members"], "Down");
     nodes[0].ctl(&["node", "rm", "three"]).ok();
     assert_eq!(nodes[1].ctl(&DISABLE).code, 0);
@@ -236,8 +248,8 @@ fn single_server_and_last_tag_get_a_warning_and_exempt_services_do_not_count() {
 
 #[test]
 #[ignore = "slow"]
-fn commands_that_start_together_never_take_all_servers() {
-    let (nodes, _servers) = web_cluster(&["one", "two", "three"]);
+fn commands_that_start_together_leave_half_of_the_servers() {
+    let (nodes, _servers) = web_cluster(&["one", "two", "three", "four", "five"]);
     let in_use = AtomicUsize::new(nodes.len());
     let start = Barrier::new(nodes.len());
     for round in 0..4 {
@@ -249,7 +261,7 @@ fn commands_that_start_together_never_take_all_servers() {
             } else {
                 node.ctl(&DISABLE).ok()
             };
-            assert!(in_use.fetch_sub(1, Ordering::SeqCst) > 1, "{} has taken the last server", node.name);
+            assert!(in_use.fetch_sub(1, Ordering::SeqCst) > 3, "{} has left too few servers", node.name);
             // The work on the machine.
             std::thread::sleep(std::time::Duration::from_millis(300));
             in_use.fetch_add(1, Ordering::SeqCst);
@@ -261,7 +273,7 @@ fn commands_that_start_together_never_take_all_servers() {
         });
     }
     wait_for("the end of all marks and notes", || {
-        let all = nodes[0].get("/v1/endpoints").json();
+        let all = nodes[0].get("/v1/endpoints?bookkeeping=true").json();
         if all["endpoints"].as_array().unwrap().len() == nodes.len() { Ok(()) } else { Err(all.to_string()) }
     });
 }
@@ -279,7 +291,7 @@ fn mark_of_a_killed_command_expires() {
     assert_eq!(high.post("/v1/networks/host/endpoints", &rival.to_string()).status, 200);
     let waiting = Waiting::start(low, &DISABLE, "a turn");
     assert_eq!(state(low, "web"), "enabled");
-    assert!(low.get("/v1/endpoints?node=self").body.contains("gossipd.turn"));
+    assert!(low.get("/v1/endpoints?node=self&bookkeeping=true").body.contains("gossipd.turn"));
 
     drop(waiting);
     assert_eq!(high.post("/v1/endpoints/gossipd-turn.1/remove", "{}").status, 200);
@@ -310,7 +322,9 @@ fn endpoint_that_vanishes_during_its_restart_still_counts_and_is_awaited() {
     for (operator, [out, back]) in [(&nodes[1], [&DISABLE[..], &ENABLE[..]]), drain, (&nodes[1], all)] {
         operator.ctl(out).ok();
         wait_for("the note", || {
-            Some(nodes[0].get("/v1/endpoints").body).filter(|all| !all.contains("maintenance")).map_or(Ok(()), Err)
+            Some(nodes[0].get("/v1/endpoints?bookkeeping=true").body)
+                .filter(|all| !all.contains("maintenance"))
+                .map_or(Ok(()), Err)
         });
         stop(holder);
         server.stop();
@@ -347,7 +361,9 @@ fn activate_waits_for_the_node_and_for_the_services_that_were_usable_at_the_drai
     wait_for_state(&nodes[1], "broken", "unhealthy");
     assert_eq!(nodes[0].ctl(&["node", "drain", "--wait-empty", "two"]).code, 0);
     wait_for("the notes", || {
-        Some(nodes[0].get("/v1/endpoints").body).filter(|all| !all.contains("maintenance")).map_or(Ok(()), Err)
+        Some(nodes[0].get("/v1/endpoints?bookkeeping=true").body)
+            .filter(|all| !all.contains("maintenance"))
+            .map_or(Ok(()), Err)
     });
     assert_eq!(nodes[0].ctl(&["endpoint", "ls", "-q"]).ok().lines().count(), 5, "notes are not listed");
     nodes[1].ctl(&["endpoint", "rm", "removed"]).ok();
@@ -428,7 +444,8 @@ fn machine_that_reboots_holds_up_no_command() {
     let mut nodes = ["one", "two", "three"].map(|name| Node::new(name).with_config("restart_grace = \"10m\""));
     nodes.iter_mut().for_each(Node::start);
     crate::harness::form_cluster(&nodes);
-    let _servers = nodes.each_ref().map(|node| Server::registered(node, "web"));
+    let servers = nodes.each_ref().map(|node| Server::registered(node, "web"));
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", &servers[1].port(), "--min-usable", "1", "--wait"]).ok();
     nodes[2].signal(Signal::SIGPWR);
     for node in &nodes[..2] {
         wait_for_output(node, &["node", "inspect", "three"], "gossipd.shutdown");

@@ -88,6 +88,7 @@ mod systemd;
 mod tags;
 mod takeover;
 mod tokens;
+mod turns;
 mod two_way_calls;
 mod ufw;
 mod undisturbed;

@@ -76,6 +76,7 @@ excuses! {
     LostCaKey "lost_ca_key": "A rotation waits until `gossipctl ca --rotate --restart`, because no manager has the key of the new CA any more.",
 
     // Calls
+    TurnAfterLoss "turn_after_loss": "A deploy leaves fewer than half of the servers after a partition, a restart or a removal, or before its node knows all servers. Each node decides by what it sees.",
     WaitGivenUp "wait_given_up": "A `--wait` has not returned after 30 s, in which a fault, a full disk or a network agent has held it up.",
 
     // A cluster at rest

@@ -22,6 +22,8 @@ use crate::world::rng::RngStreams;
 pub const NETWORK: u8 = 1;
 /// The network in which all owners compete for a few addresses: the endpoints of one slot have the same address.
 pub(crate) const CONTESTED: u8 = 5;
+/// The network `host`, by the first byte of its id.
+const HOST: u8 = b'g';
 /// The scope number of attachments. Networks have the numbers from 1.
 pub(crate) const ATTACHMENTS: u8 = 0;
 /// The generation of data that exists before the run.
@@ -214,7 +216,7 @@ fn contested_write(rng: &mut ChaCha12Rng, slots: u32) -> Option<Write> {
 
 /// The id of a network, by its number.
 pub const fn network_id(number: u8) -> NetworkId {
-    NetworkId::from_bytes([number; 16])
+    if number == HOST { NetworkId::HOST } else { NetworkId::from_bytes([number; 16]) }
 }
 
 /// The number of a scope: 0 for attachments, or that of the network.

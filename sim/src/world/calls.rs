@@ -45,6 +45,8 @@ impl World {
             CallKind::RotateCa => self.rotate_ca(host),
             CallKind::AdmitNext => self.admit_next_through(host),
             CallKind::Backup => self.back_up(host),
+            CallKind::Register => self.host_mut(host).services.is_deployed = true,
+            CallKind::Deploy => self.begin_deploy(host),
         }
     }
 

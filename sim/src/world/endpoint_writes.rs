@@ -11,6 +11,7 @@ use gossipd::wire::endpoint_delta::{Body, Change, Delta, Scope, VersionRef};
 use gossipd_core::reserved::{CHECK_LABEL, Failure};
 
 use super::World;
+use super::deploys::mark_ids;
 use super::host::{HostId, Input, StoredChange};
 use super::node_under_test::{NodeUnderTest, Writer};
 use super::oracle::endpoints::LostTables;
@@ -83,7 +84,7 @@ impl World {
         }
         match (accepted.flatten(), writer) {
             (Some(Ok(())), Writer::Load(load) | Writer::Program { load, .. }) => self.count_hit(load),
-            (Some(Ok(())), Writer::Service(_) | Writer::Check) => {}
+            (Some(Ok(())), Writer::Service(_) | Writer::Check | Writer::Deploy { .. }) => {}
             (Some(Err(refusal)), _) => {
                 self.oracle.endpoints.count_refused();
                 self.write_ended(host, writer, Err(refusal));
@@ -98,6 +99,9 @@ impl World {
         self.host_mut(host).own_writes.open -= 1;
         if let Writer::Service(registration) = writer {
             self.registration_ended(host, registration, outcome.is_ok());
+        }
+        if let Writer::Deploy { .. } = writer {
+            self.deploy_written(host, outcome.is_ok());
         }
         if let Err(refusal) = &outcome {
             self.log(host, || format!("refuses a write: {refusal}"));
@@ -360,7 +364,8 @@ impl World {
         let endpoints = self.oracle.view_mut(observer).endpoints_mut();
         let before = endpoints.set_version(table, held);
         let content = endpoints.content(table);
-        let is_attached = endpoints.get((table.0, ATTACHMENTS), &[table.1; 16]).is_some();
+        let is_attached =
+            endpoints.get((table.0, ATTACHMENTS), write_workload::network_id(table.1).as_bytes()).is_some();
         if self.oracle.endpoints.lost_shown() > 0 {
             self.update_lost_tables(observer, table.0);
         }
@@ -402,7 +407,8 @@ impl World {
 }
 
 fn is_end_of_lease(delta: &Delta) -> bool {
-    delta.changes == [Change { key: id_of(ServiceKind::Leased).into(), body: None }]
+    let mut leased = mark_ids().chain([id_of(ServiceKind::Leased)]);
+    leased.any(|id| delta.changes == [Change { key: id.into(), body: None }])
 }
 
 /// A change of a record, without what the result of a check does to it.

@@ -156,6 +156,8 @@ pub(crate) enum Input {
     Call(CallKind),
     /// A caller begins to wait until all members have its change.
     Wait(Awaited),
+    /// A deploy takes its next step.
+    Deploy,
     /// The disk has ended a write.
     Stored(Confirmation),
 }

@@ -40,6 +40,8 @@ mod cluster;
 mod connections;
 mod costs;
 mod counters;
+mod deploy_state;
+mod deploys;
 mod disk_messages;
 mod disks;
 mod endpoint_writes;

@@ -161,6 +161,7 @@ impl World {
             Input::Request { connection } => self.answer(host, connection),
             Input::Write { writer, write } => self.handle_write(host, writer, write),
             Input::Call(call) => self.handle_call(host, call),
+            Input::Deploy => self.deploy_step(host),
             Input::Wait(Awaited::Specs(specs)) => self.wait_for_acks(host, &specs),
             Input::Wait(Awaited::Table(version, written_us)) => self.wait_for_table(host, version, written_us),
             Input::Stored(confirmation) => {
@@ -289,7 +290,10 @@ impl World {
         match event {
             Event::LeaveDone { .. } => self.host_mut(host).set_left(),
             Event::Removed(_) => self.host_mut(host).set_removed(),
-            Event::Endpoints { .. } => self.follow_own_tables(host),
+            Event::Endpoints { .. } | Event::Bookkeeping { .. } => {
+                self.follow_own_tables(host);
+                self.note_served(host, &event);
+            }
             Event::Joined { .. } => self.note_moment(host, Moment::Joined),
             // Needs the members that the wait has skipped, and `judge_event` ends the wait.
             Event::Acked { nonce } => self.note_acked(host, nonce),

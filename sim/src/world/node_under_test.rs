@@ -29,6 +29,10 @@ pub(crate) enum Writer {
     Service(Registration),
     /// The health check of a service.
     Check,
+    /// A deploy. It leases its mark.
+    Deploy {
+        is_mark: bool,
+    },
 }
 
 /// How the world names those who wait for a node.

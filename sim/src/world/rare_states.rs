@@ -72,6 +72,8 @@ states! {
     SpecWait "spec_wait": "a `--wait` for a spec entry returns",
     EndpointWait "endpoint_wait": "a `--wait` for endpoints returns",
     AddressConflict "address_conflict": "two endpoints have one address",
+    TurnYielded "turn_yielded": "a deploy withdraws its mark, as another one has a lower rank",
+    TurnBesideFault "turn_beside_fault": "a deploy gets its turn while a fault lasts",
     LeaseEnded "lease_ended": "a lease ends",
     BootWithdrawal "boot_withdrawal": "a start withdraws an endpoint of an earlier boot",
 }

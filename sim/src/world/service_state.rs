@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use gossipd::driver::LeaseId;
 
+use super::deploy_state::Deploys;
 use super::probes::Probe;
 use crate::scenario::service_workload::ServiceKind;
 
@@ -32,6 +33,7 @@ pub(super) struct Session {
     pub(super) probe: Option<(Option<String>, Probe)>,
     /// The lease that the service holds, or has asked for.
     pub(super) lease: Option<LeaseId>,
+    pub(super) deploys: Deploys,
 }
 
 /// The services of one host.
@@ -44,6 +46,8 @@ pub(super) struct Services {
     pub(super) check: Option<usize>,
     /// Its port is watched, or was.
     pub(super) has_watched: bool,
+    /// It has the service that deploys take turns with.
+    pub(super) is_deployed: bool,
     /// No service starts before that.
     pub(super) booted_us: Option<u64>,
     /// When a lease was last closed.

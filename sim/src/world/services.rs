@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use gossipd::driver::Terms;
+use gossipd::driver::turn::MARK_GRACE;
 use gossipd::node::Write;
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, Service};
 use gossipd_core::health::{Event, Health, Rhythm, Source};
@@ -127,6 +128,9 @@ impl World {
     pub(super) fn terms_of(&mut self, host: HostId, writer: Writer) -> Terms {
         let now_us = self.now_us();
         let target = self.host_mut(host);
+        if let (Writer::Deploy { is_mark: true }, Some(driver)) = (writer, target.driver_mut()) {
+            return Terms::Leased(driver.new_lease(), MARK_GRACE);
+        }
         let (Writer::Service(LEASE), Some(driver)) = (writer, target.driver_mut()) else { return Terms::Plain };
         let lease = driver.new_lease();
         target.services.session.lease = Some(lease);

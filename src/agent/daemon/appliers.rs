@@ -28,6 +28,8 @@ enum Program {
     ServicesAgent,
     /// Programs without a name share the empty name.
     Named(String),
+    /// It has no write access, so it is not stored, and delays only those who ask for [`ServiceTag::READERS`].
+    Reader(String),
 }
 
 #[derive(Debug, Clone)]
@@ -92,6 +94,23 @@ fn tags(services: &str) -> Vec<ServiceTag> {
     names.map(ServiceTag::of).collect()
 }
 
+fn check_name(name: &str) -> Result<(), Problem> {
+    if name.len() > NAME_BYTES_MAX || !name.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        let what = format!("name {name:?}: expected up to {NAME_BYTES_MAX} printable ASCII characters");
+        return Err(ProblemKind::BadRequest.problem(what));
+    }
+    Ok(())
+}
+
+fn check_count(programs: usize) -> Result<(), Problem> {
+    if programs > NAMES_MAX {
+        let what =
+            format!("{NAMES_MAX} programs report on this node already: let a program use the same name at each start");
+        return Err(ProblemKind::Conflict.problem(what));
+    }
+    Ok(())
+}
+
 /// See the module.
 pub(in crate::agent) struct Appliers {
     state: SharedState,
@@ -131,10 +150,7 @@ impl Appliers {
         revision: Option<u64>,
         services: Option<&str>,
     ) -> Result<(), Problem> {
-        if name.len() > NAME_BYTES_MAX || !name.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            let what = format!("name {name:?}: expected up to {NAME_BYTES_MAX} printable ASCII characters");
-            return Err(ProblemKind::BadRequest.problem(what));
-        }
+        check_name(&name)?;
         let _update = self.update_lock.lock().await;
         let mut reports = lock(&self.reports).clone();
         let number = match agent {
@@ -150,15 +166,29 @@ impl Appliers {
             Instant::now(),
         );
         let names = reports.names();
-        if names.len() > NAMES_MAX {
-            let what = format!(
-                "{NAMES_MAX} programs report on this node already: let a program use the same name at each start"
-            );
-            return Err(ProblemKind::Conflict.problem(what));
-        }
+        check_count(names.len())?;
         self.store(names, number).await.map_err(Problem::internal)?;
         *lock(&self.reports) = reports;
         core.command(Command::ServicesAgent(number)).await?;
+        self.tell(core).await
+    }
+
+    /// The same for the clients of a program that needs no write access.
+    ///
+    /// # Errors
+    /// A problem; nothing was changed.
+    pub(in crate::agent) async fn report_read(
+        &self,
+        core: &CoreHandle,
+        name: String,
+        revision: Option<u64>,
+    ) -> Result<(), Problem> {
+        check_name(&name)?;
+        let _update = self.update_lock.lock().await;
+        let mut reports = lock(&self.reports).clone();
+        reports.set(Program::Reader(name), revision, Some(vec![ServiceTag::READERS]), Instant::now());
+        check_count(reports.0.keys().filter(|program| matches!(program, Program::Reader(_))).count())?;
+        *lock(&self.reports) = reports;
         self.tell(core).await
     }
 

@@ -8,6 +8,7 @@ use gossipd_client::api::{Problem, ProblemKind, nearness};
 use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
 use gossipd_core::record::{NodeId, RecordError};
+use gossipd_core::reserved::is_bookkeeping;
 use gossipd_core::traffic::Offer;
 
 use super::references::{find_network, not_attached};
@@ -35,6 +36,8 @@ pub(crate) struct Selection {
     pub near: bool,
     /// Of a service without a usable endpoint that matches, the [last resort](Offer::LastResort) counts as usable.
     pub last_resort: bool,
+    /// Also the endpoints that only carry notes and marks.
+    pub bookkeeping: bool,
 }
 
 impl Selection {
@@ -182,7 +185,8 @@ fn with_names(node: &Node, directory: &Directory, services: &[String]) -> Vec<St
 }
 
 fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instant) -> Result<Listing, Problem> {
-    let Selection { networks, services, nodes, states, ports, usable, near: is_near, last_resort: _ } = selection;
+    let Selection { networks, services, nodes, states, ports, usable, near: is_near, last_resort: _, bookkeeping } =
+        selection;
     let read = if *is_near { with_names(node, directory, services) } else { services.clone() };
     let near = is_near.then(|| near(node, directory, selection, &read));
     let (me, tables) = (node.identity().id, node.endpoints());
@@ -206,6 +210,7 @@ fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instan
         Box::new(of_services(node, directory, services))
     };
     let matching = found
+        .filter(|(_, endpoint)| *bookkeeping || !is_bookkeeping(endpoint))
         .filter(|(name, _)| wanted.is_empty() || wanted.contains(&name.network))
         .filter(|(name, _)| nodes.is_empty() || owners.contains(&name.owner))
         .filter(|(name, _)| near.as_ref().is_none_or(|near| near.contains(name)))

@@ -1,12 +1,13 @@
 //! Keeps this node's [notes](Note) true: they say which endpoints are out for maintenance, and are expected back.
 //!
-//! `gossipctl endpoint disable` writes its own notes. The daemon writes those of a drain, as a manager cannot write into this node's
+//! `endpoint disable` writes its notes with its change. This task writes those of a drain, as a manager cannot write into this node's
 //! tables, and it removes all notes.
 //!
 //! | the endpoint | its note |
 //! |---|---|
 //! | is enabled, and this node is drained | is written, with the reason `drain` |
 //! | is enabled otherwise | is removed. After a drain, its server is checked first |
+//! | is unhealthy, and was so before or [is replaced](is_replaced) | is removed |
 //! | is disabled after a drain, or is missing | is removed, unless `endpoint add` holds the endpoint: its command may be restarting |
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use gossipd_core::driver::{OwnEndpoint, Terms};
 use gossipd_core::health::{Event, Health, Source};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
-use gossipd_core::reserved::{NOTE_LABEL, Note, NoteReason, is_held, is_monitored, is_registered};
+use gossipd_core::reserved::{NOTE_LABEL, Note, NoteReason, is_monitored, is_registered, is_replaced};
 
 use super::writes::{drafted, id_of_task};
 use crate::agent::checker::Checker;
@@ -78,18 +79,10 @@ async fn check_again(core: &CoreHandle, ports: &PortWatch, checker: &Checker, ow
 }
 
 /// The note that a drain gives to an endpoint. The tasks of a scheduler get none, as they move away.
-fn drain_note((network, id): OwnEndpoint, endpoint: &Endpoint) -> Option<Note> {
-    let service = endpoint.service.as_ref()?.name.clone();
-    let stays = is_registered(&endpoint.labels) || endpoint.task.as_ref() == Some(&service);
+fn drain_note(key: OwnEndpoint, endpoint: &Endpoint) -> Option<Note> {
+    let stays = is_registered(&endpoint.labels) || endpoint.task.as_ref() == Some(&endpoint.service.as_ref()?.name);
     let is_expected = stays && is_monitored(&endpoint.labels) && endpoint.state == EndpointState::Enabled;
-    is_expected.then(|| Note {
-        reason: NoteReason::Drain,
-        service,
-        task: endpoint.task.clone(),
-        network,
-        id,
-        is_held: is_held(&endpoint.labels),
-    })
+    Note::about(key, endpoint, NoteReason::Drain).filter(|_| is_expected)
 }
 
 /// The notes to write and to remove. If a drain has begun or ended since `was_drained` was read, the next round does that.
@@ -100,23 +93,30 @@ fn changes(node: &Node, was_drained: bool) -> Vec<(EndpointId, Option<Endpoint>)
     let me = node.identity().id;
     let mut present = BTreeMap::new();
     let mut wanted = BTreeMap::new();
+    let mut others = Vec::new();
     for (name, body) in node.drafted().endpoints_of(me) {
         let Ok(endpoint) = body.endpoint() else { continue };
         if let Some(note) = Note::of(&endpoint.labels).filter(|_| name.network == NetworkId::HOST) {
             present.insert(name.id, note);
-        } else if was_drained
+            continue;
+        }
+        if was_drained
             && wanted.len() < DRAINED_MAX
             && let Some(note) = drain_note((name.network, name.id), &endpoint)
         {
             wanted.insert(id_of_task(me, NetworkId::HOST, &note.own_task()), note);
         }
+        others.push(endpoint);
     }
 
     let mut changes = Vec::new();
     for (id, note) in present.iter().filter(|(id, _)| !wanted.contains_key(id)) {
-        let is_over = match drafted(node, note.network, note.id).map(|endpoint| endpoint.state) {
+        let endpoint = drafted(node, note.network, note.id);
+        let is_over = match endpoint.as_ref().map(|endpoint| endpoint.state) {
             Some(EndpointState::Enabled) => true,
-            Some(EndpointState::Unhealthy) => false,
+            Some(EndpointState::Unhealthy) => {
+                note.was_unhealthy && !note.is_held || endpoint.is_some_and(|endpoint| is_replaced(&endpoint, &others))
+            }
             Some(EndpointState::Disabled) => note.reason == NoteReason::Drain && !note.is_held,
             None => !note.is_held,
         };

@@ -132,7 +132,7 @@ fn complete_addresses(network: NetworkId, data_path: IpAddr, endpoint: &mut Endp
     }
 }
 
-pub(super) fn id_of_task(me: NodeId, network: NetworkId, task: &str) -> EndpointId {
+pub(crate) fn id_of_task(me: NodeId, network: NetworkId, task: &str) -> EndpointId {
     EndpointId::from_bytes(derive_id([b"gossipd endpoint 1", me.as_bytes(), network.as_bytes(), task.as_bytes()]))
 }
 
@@ -260,6 +260,19 @@ pub(crate) enum EndpointChange {
     Remove,
 }
 
+/// The endpoint of this node that `reference` names.
+///
+/// # Errors
+/// `not-found`, `ambiguous`, and `conflict` for the endpoint of another node.
+pub(crate) fn find_own(node: &Node, reference: &str, network: Option<&str>) -> Result<EndpointName, Problem> {
+    let (name, _) = find_endpoint(node, reference, network, Prefer::Own)?;
+    if name.owner == node.identity().id {
+        return Ok(name);
+    }
+    let (id, host) = (name.id, hostname(node, name.owner));
+    Err(ProblemKind::Conflict.problem(format!("endpoint {id} is on {host}: only that node changes it; ask there")))
+}
+
 /// Changes the endpoint of this node that `reference` names, in `network` if that is given.
 ///
 /// # Errors
@@ -270,16 +283,8 @@ pub(crate) async fn change(
     network: Option<String>,
     change: EndpointChange,
 ) -> Result<Written, Problem> {
-    let find_own = move |node: &Node| {
-        let (name, _) = find_endpoint(node, &reference, network.as_deref(), Prefer::Own)?;
-        if name.owner == node.identity().id {
-            return Ok(name);
-        }
-        let (id, host) = (name.id, hostname(node, name.owner));
-        let what = format!("endpoint {id} is on {host}: only that node changes it; ask there");
-        Err(ProblemKind::Conflict.problem(what))
-    };
-    let EndpointName { network, id, .. } = membership.core.query(find_own).await??;
+    let find = move |node: &Node| find_own(node, &reference, network.as_deref());
+    let EndpointName { network, id, .. } = membership.core.query(find).await??;
     let ports = Arc::clone(&membership.ports);
     let is_enabling = change == EndpointChange::State(EndpointState::Enabled);
     let sockets = if is_enabling { ports.look(&[(network, id)]).await } else { None };

@@ -121,7 +121,7 @@ impl Cluster {
                 Some(self.node(value))
             }
             Object::Specs { value } => Some(self.setting(value)),
-            Object::Endpoints { value } if !value.is_bookkeeping() => {
+            Object::Endpoints { value } => {
                 self.count(value, 1);
                 Some(self.endpoint(value))
             }
@@ -143,10 +143,6 @@ impl Cluster {
                 [old, new].map(|value| value.as_ref().map(|member| self.changed_node(member, change.cause, &concerned)))
             }
             Values::Specs { old, new } => [old, new].map(|value| value.as_ref().map(|spec| self.setting(spec))),
-            // A note or a mark is no event for an operator.
-            Values::Endpoints { old, new } if old.iter().chain(new).any(|endpoint| endpoint.is_bookkeeping()) => {
-                [None, None]
-            }
             Values::Endpoints { old, new } => {
                 old.iter().for_each(|endpoint| self.count(endpoint, -1));
                 new.iter().for_each(|endpoint| self.count(endpoint, 1));

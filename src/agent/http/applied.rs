@@ -16,6 +16,7 @@ use super::extract::{Answer, App, Json, Params, parse_wait};
 use super::openapi;
 use super::routes::{Routes, routes};
 use super::seen::ACKS_WAIT;
+use crate::agent::membership::Membership;
 use crate::agent::protocol_task::acks::Acks;
 use crate::agent::protocol_task::messages::AckTarget;
 
@@ -47,8 +48,12 @@ async fn get_applied(State(daemon): App, Params(query): Params<AppliedQuery>) ->
         Some("") => ServiceTag::NONE,
         Some(name) => ServiceTag::of(name),
     };
-    let version = tag.question(u64::from_le_bytes(random().map_err(Problem::internal)?));
-    let question = VersionRef { scope: Scope::Attachments, owner: membership.trust.me, version };
-    let Acks { confirmed, unconfirmed } = membership.core.wait_for_acks(AckTarget::Table(question), wait).await?;
+    let Acks { confirmed, unconfirmed } = membership.core.wait_for_acks(question(membership, tag)?, wait).await?;
     Ok(Json(EndpointAcks { version: None, confirmed, unconfirmed }))
+}
+
+/// A new question for the programs that follow this service.
+pub(super) fn question(membership: &Membership, tag: ServiceTag) -> Result<AckTarget, Problem> {
+    let version = tag.question(u64::from_le_bytes(random().map_err(Problem::internal)?));
+    Ok(AckTarget::Table(VersionRef { scope: Scope::Attachments, owner: membership.trust.me, version }))
 }

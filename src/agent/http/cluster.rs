@@ -9,6 +9,8 @@ use gossipd_core::node::Node;
 use gossipd_core::record::{Role, base36_encode};
 
 use super::extract::{Answer, App, Body, Json, MayWrite, Params, Reference, uncancelled};
+use crate::agent::protocol_task::handle::CoreHandle;
+
 #[cfg(test)]
 use super::openapi;
 use super::routes::{Routes, routes};
@@ -21,6 +23,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!("/v1/self", get(get_self)))
         .routes(routes!("/v1/self/metadata", put(set_metadata)))
         .routes(routes!("/v1/self/applied", put(report_applied)))
+        .routes(routes!("/v1/self/read", put(report_read)))
         .routes(routes!("/v1/self/reports/{reference}", put(set_program_report)))
         .routes(routes!("/v1/cluster/init", post(init)))
         .routes(routes!("/v1/cluster/join", post(join)))
@@ -109,13 +112,28 @@ async fn report_applied(
     Body(request): Body<AppliedReport>,
 ) -> Answer<AppliedReport> {
     let core = &daemon.member()?.core;
-    let present = core.query(Node::revision).await?;
-    if let Some(revision) = request.revision.filter(|revision| *revision > present) {
-        let what = format!("revision {revision}: this node has made no such change yet; the last one is {present}");
-        return Err(ProblemKind::BadRequest.problem(what));
-    }
+    check_revision(core, request.revision).await?;
     let name = request.name.clone().unwrap_or_default();
     daemon.appliers.report(core, name, services_agent, request.revision, services.as_deref()).await?;
+    Ok(Json(request))
+}
+
+async fn check_revision(core: &CoreHandle, revision: Option<u64>) -> Result<(), Problem> {
+    let present = core.query(Node::revision).await?;
+    let Some(revision) = revision.filter(|revision| *revision > present) else { return Ok(()) };
+    let what = format!("revision {revision}: this node has made no such change yet; the last one is {present}");
+    Err(ProblemKind::BadRequest.problem(what))
+}
+
+/// Report that the clients of a program have read all changes up to a revision. It needs no write access.
+///
+/// `POST /v1/maintenance` on any node waits up to 20 s for that after a `disable` or a `drain`, and never fails for it.
+#[cfg_attr(test, utoipa::path(put, path = "/v1/self/read", request_body = AppliedReport,
+    responses((status = 200, description = "Noted.", body = AppliedReport), openapi::OfApplied)))]
+async fn report_read(State(daemon): App, Body(request): Body<AppliedReport>) -> Answer<AppliedReport> {
+    let core = &daemon.member()?.core;
+    check_revision(core, request.revision).await?;
+    daemon.appliers.report_read(core, request.name.clone().unwrap_or_default(), request.revision).await?;
     Ok(Json(request))
 }
 

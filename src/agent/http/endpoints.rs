@@ -34,7 +34,7 @@ async fn list_endpoints(State(daemon): App, sight: Sight, Params(filter): Params
 }
 
 fn selection(filter: &EndpointFilter) -> Result<Selection, Problem> {
-    let EndpointFilter { network, service, node, state, port, usable, near, last_resort } = filter;
+    let EndpointFilter { network, service, node, state, port, usable, near, last_resort, bookkeeping } = filter;
     Ok(Selection {
         networks: parse_list("network", network.as_ref())?,
         services: parse_list("service", service.as_ref())?,
@@ -44,6 +44,7 @@ fn selection(filter: &EndpointFilter) -> Result<Selection, Problem> {
         usable: *usable || *near || *last_resort,
         near: *near,
         last_resort: *last_resort,
+        bookkeeping: *bookkeeping,
     })
 }
 

@@ -18,6 +18,7 @@ mod history;
 mod join_tokens;
 mod leader;
 mod lease;
+mod maintenance;
 mod members;
 mod networks;
 mod nodes;
@@ -70,6 +71,7 @@ fn api() -> Routes {
         .merge(networks::routes())
         .merge(endpoints::routes())
         .merge(endpoint_writes::routes())
+        .merge(maintenance::routes())
         .merge(seen::routes())
         .merge(applied::routes())
         .merge(calls::routes())
@@ -212,7 +214,7 @@ mod tests {
                     (
                         "200",
                         "/v1/watch" | "/v1/watch/usable" | "/v1/leader" | "/v1/lease" | "/v1/lease/renew"
-                        | "/v1/history",
+                        | "/v1/history" | "/v1/maintenance",
                     ) => api::watch::NDJSON,
                     ("200", path) if path.ends_with("/call") => "application/octet-stream",
                     ("200", "/v1/backup") => "application/x-tar",

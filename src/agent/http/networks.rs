@@ -112,7 +112,7 @@ fn api_network(node: &Node, downs: &DownNodes, id: NetworkId) -> Network {
     let own = nodes.iter().find(|attachment| attachment.node == me).or(nodes.first());
     let name = own.map(|attachment| attachment.name.clone()).unwrap_or_default();
     let attached = tables.is_attached(id, me);
-    let endpoints = attached.then(|| tables.endpoints(id).count());
+    let endpoints = attached.then(|| tables.endpoints(id).filter(|(_, body)| !body.is_bookkeeping()).count());
     let is_down = |owner| downs.since(owner).is_some();
     let conflicts = tables.conflicts(id, is_down).iter().map(api_conflict).collect();
     Network { id, name, attached, nodes, endpoints, conflicts }

@@ -23,7 +23,6 @@ use crate::agent::daemon::Daemon;
 use crate::agent::hiding::Sight;
 use crate::agent::membership::Membership;
 use crate::agent::programs::services_data::check_handover;
-use crate::agent::protocol_task::errors::AckError;
 use crate::agent::protocol_task::messages::AckTarget;
 use crate::agent::security::admissions;
 use crate::agent::security::autolock::LOCKED;
@@ -155,7 +154,10 @@ pub(super) fn check_unlocked(membership: &Membership) -> Result<(), Problem> {
 }
 
 /// A locked manager may make the changes of a worker. For other changes, it is told to unlock.
-async fn change_specs(membership: &Membership, changes: Vec<SpecChange>) -> Result<Vec<SignedSpec>, Problem> {
+pub(super) async fn change_specs(
+    membership: &Membership,
+    changes: Vec<SpecChange>,
+) -> Result<Vec<SignedSpec>, Problem> {
     let changed = membership.core.change_specs(changes).await.map_err(Problem::from);
     if changed.as_ref().is_err_and(|problem| problem.known_kind() == Some(ProblemKind::NotManager)) {
         check_unlocked(membership)?;
@@ -270,25 +272,28 @@ pub(super) async fn wait_for_acks(
     wait: Option<Duration>,
 ) -> Result<Vec<NodeId>, Problem> {
     let Some(wait) = wait else { return Ok(Vec::new()) };
-    let versions = signed.iter().filter_map(|signed| {
-        let spec = signed.entry().ok()?;
-        Some(SpecVersion { slot: signed.slot()?, timestamp: spec.timestamp, ca: 0 })
-    });
-    let target = AckTarget::Specs(versions.collect());
-    let acks = membership.core.wait_for_acks(target, wait).await.map_err(acks_unknown)?;
+    let acks = membership.core.wait_for_acks(ack_target(signed), wait).await.map_err(acks_unknown)?;
     // Another manager may have superseded them meanwhile.
     membership.core.check_in_force(signed).await?;
     Ok(acks.unconfirmed)
 }
 
+pub(super) fn ack_target(signed: &[SignedSpec]) -> AckTarget {
+    let versions = signed.iter().filter_map(|signed| {
+        let spec = signed.entry().ok()?;
+        Some(SpecVersion { slot: signed.slot()?, timestamp: spec.timestamp, ca: 0 })
+    });
+    AckTarget::Specs(versions.collect())
+}
+
 /// The problem when a change succeeded, and the wait for acknowledgements failed.
-pub(super) fn acks_unknown(error: AckError) -> Problem {
-    let problem = Problem::from(error);
+pub(super) fn acks_unknown(error: impl Into<Problem>) -> Problem {
+    let problem = error.into();
     let detail = format!("the change is in force, but it is unknown which nodes have it: {}", problem.detail);
     Problem { detail, ..problem }
 }
 
-fn parse_deadline(text: &str) -> Result<u64, Problem> {
+pub(super) fn parse_deadline(text: &str) -> Result<u64, Problem> {
     let after = humantime::parse_duration(text).ok().and_then(|after| SystemTime::now().checked_add(after));
     let at = after.or_else(|| parse_time(text));
     at.map(unix_ms).ok_or_else(|| {

@@ -125,6 +125,8 @@ problems! {
     OfAttach(true) = [BadRequest, Forbidden, Ambiguous, NotInCluster, Conflict, Busy, Internal];
     /// Write of endpoints.
     OfNetworkWrite(true) = [BadRequest, Forbidden, NotFound, Ambiguous, NotInCluster, Conflict, Busy, Internal];
+    /// Maintenance. Its later problems are in its last line.
+    OfMaintenance(true) = [BadRequest, Forbidden, NotInCluster, Internal];
     /// Lease.
     OfLease(true) = [BadRequest, Forbidden, NotFound, Ambiguous, NotInCluster, Conflict, Internal];
     /// Change of one endpoint or attachment, without a body.

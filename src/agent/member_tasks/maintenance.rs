@@ -253,7 +253,8 @@ pub(in crate::agent) async fn save_outages(core: &CoreHandle, state: &SharedStat
     let changed = move |node: &Node| -> Option<Outages> {
         let mut symptoms = lock(&symptoms);
         symptoms.services.review(node, clock.now());
-        Some(symptoms.services.to_store(node)).filter(|outages| *outages != symptoms.stored)
+        let servers = symptoms.served.to_store(node);
+        Some(Outages { servers, ..symptoms.services.to_store(node) }).filter(|outages| *outages != symptoms.stored)
     };
     let Ok(Some(outages)) = core.query(changed).await else { return };
 

@@ -16,6 +16,7 @@ use crate::agent::symptoms::flapping::Seen;
 impl Task {
     pub(super) fn handle_event(&mut self, event: Event) {
         let time_ms = self.clock.now().unix_ms;
+        lock(&self.symptoms).served.follow(self.driver.node(), &event, time_ms);
         match event {
             Event::Member { revision, cause, old, new } => self.member_changed(revision, cause, old, new),
             Event::Spec { revision, cause, old, new } => {
@@ -41,6 +42,7 @@ impl Task {
                     self.progress.send_modify(|progress| progress.confirmations += 1);
                 }
             }
+            Event::Bookkeeping { .. } => self.event_log.wake(),
             Event::AddressConflict { revision, network, addr, old, new } => {
                 match &new {
                     Some(conflict) => {

@@ -56,7 +56,11 @@ impl CoreHandle {
         receiver.await.map_err(|_| Stopped)
     }
 
-    async fn drive<T: Send + 'static>(
+    /// Does something with the driver.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub(in crate::agent) async fn drive<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Driver<Channels>, Now) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
@@ -157,6 +161,29 @@ impl CoreHandle {
         let (writer, receipt) = oneshot::channel();
         self.drive(move |driver, now| driver.write(now, make(driver.node()), terms, writer)).await??;
         Ok(receipt.await.map_err(|_| Stopped)??)
+    }
+
+    /// The same for writes in several networks, which keep all leases. They go to the disk together.
+    ///
+    /// # Errors
+    /// [`WriteRefused`] for the first write that fails. The later ones were not made.
+    pub(crate) async fn write_all<T: Send + 'static>(
+        &self,
+        make: impl FnOnce(&Node) -> (Vec<Write>, T) + Send + 'static,
+    ) -> Result<T, WriteRefused> {
+        let work = move |driver: &mut Driver<Channels>, now| {
+            let (writes, made) = make(driver.node());
+            let begin = |write| {
+                let (writer, receipt) = oneshot::channel();
+                driver.write(now, write, Terms::Unchanged, writer).map(|()| receipt)
+            };
+            writes.into_iter().map(begin).collect::<Result<Vec<_>, _>>().map(|receipts| (receipts, made))
+        };
+        let (receipts, made) = self.drive(work).await??;
+        for receipt in receipts {
+            receipt.await.map_err(|_| Stopped)??;
+        }
+        Ok(made)
     }
 
     /// The id for a lease that a write is going to take.

@@ -45,6 +45,7 @@ struct Entry {
     prefer: Option<String>,
     prefer_min: Option<u16>,
     weight: Option<u16>,
+    min_usable: Option<u16>,
     #[serde(default)]
     tags: Vec<String>,
 }
@@ -128,8 +129,8 @@ impl Entry {
             None => return Err(format!("service {name:?} has settings of a check, but no check")),
         }
         labels.extend(self.check_host.map(|host| (CHECK_HOST_LABEL.to_owned(), host)));
-        let Self { prefer, prefer_min, weight, tags, .. } = self;
-        labels.extend(TrafficSettings { prefer, prefer_min, weight, tags }.labels());
+        let Self { prefer, prefer_min, weight, tags, min_usable, .. } = self;
+        labels.extend(TrafficSettings { prefer, prefer_min, weight, tags, min_usable }.labels());
         labels.insert(FILE_LABEL.to_owned(), file.to_owned());
         let addresses = address.as_deref().map(Cidr::with_prefix).into_iter().collect();
         let of_service = EndpointSpec::of_service(name, task, vec![Port::of_machine(protocol, port)]);

@@ -2,6 +2,7 @@
 //!
 //! `symptoms::services` limits the lists. The file can be outdated, or of a former membership.
 
+use gossipd_core::driver::turn::Recalled;
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{EndpointId, NetworkId};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,8 @@ pub(crate) struct Outages {
     pub awaited: Vec<StoredAwaited>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<StoredHolder>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<Recalled>,
 }
 
 /// An endpoint that was the last to serve a tag, and does not serve it now.

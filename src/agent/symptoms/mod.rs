@@ -19,6 +19,7 @@ mod tags;
 
 use std::sync::{Arc, Mutex};
 
+use gossipd_core::driver::turn::Served;
 use gossipd_core::node::{Instant, Node};
 use gossipd_core::reserved::RebootTimes;
 
@@ -33,6 +34,8 @@ pub(super) type SharedSymptoms = Arc<Mutex<Symptoms>>;
 pub(super) struct Symptoms {
     pub flapping: Flapping,
     pub services: Services,
+    /// For the turns of maintenance.
+    pub served: Served,
     /// What the disk has of the services.
     pub stored: Outages,
 }
@@ -47,6 +50,6 @@ impl Symptoms {
         for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {
             services.endpoint_changed(now, name, None, body.endpoint().ok().as_ref(), false);
         }
-        Self { flapping: Flapping::new(shortened(CALM)), services, stored }
+        Self { flapping: Flapping::new(shortened(CALM)), services, served: Served::new(stored.servers.clone()), stored }
     }
 }

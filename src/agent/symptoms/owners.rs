@@ -47,10 +47,6 @@ pub(super) fn is_drained(member: &Member) -> bool {
     member.availability() == Some(Availability::Drain)
 }
 
-pub(super) fn is_shutting_down(member: &Member) -> bool {
-    member.meta.as_ref().is_some_and(|meta| *meta.shuts_down)
-}
-
 /// The host name, or else the id.
 pub(super) fn host(member: &Member) -> String {
     member.meta.as_ref().map_or_else(|| member.swim.identity.id.to_string(), |meta| meta.hostname.clone())

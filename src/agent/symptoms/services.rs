@@ -22,7 +22,7 @@ use gossipd_core::reserved::{MONITOR_LABEL, RebootTimes, Silence, TASK_LABEL};
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::gone::Gone;
-use super::owners::{Absence, Absent, host, is_drained, is_shutting_down};
+use super::owners::{Absence, Absent, host, is_drained};
 use super::reboots::{Reboots, Whereabouts};
 use super::tags::{Holder, Tags};
 use crate::agent::storage::outages::{Outages, StoredDown, StoredGone};
@@ -260,7 +260,7 @@ impl Services {
         {
             if new.state != EndpointState::Disabled || !is_monitored(new) {
                 self.reboots.take_stop(name);
-            } else if could_fail && node.member(name.owner).is_some_and(|owner| is_shutting_down(&owner)) {
+            } else if could_fail && node.member(name.owner).is_some_and(|owner| owner.is_shutting_down()) {
                 self.reboots.note_stop(name, now.unix_ms);
             }
             return;
@@ -390,7 +390,7 @@ impl Services {
         let whereabouts = |id| match node.member(id) {
             _ if node.removal(id).is_some() => Whereabouts::GivenUp,
             None if is_forgotten(id) => Whereabouts::GivenUp,
-            Some(owner) if owner.status.is_up() && !is_shutting_down(&owner) && !is_drained(&owner) => {
+            Some(owner) if owner.status.is_up() && !owner.is_shutting_down() && !is_drained(&owner) => {
                 Whereabouts::Back
             }
             _ => Whereabouts::Away,
@@ -442,7 +442,13 @@ impl Services {
         }
         let gone = self.gone().into_iter().cloned().collect();
         let is_down = |name: EndpointName| node.owner_down_since_ms(name.owner).is_some();
-        Outages { down, gone, awaited: self.reboots.awaited().cloned().collect(), tags: self.tags.to_store(is_down) }
+        Outages {
+            down,
+            gone,
+            awaited: self.reboots.awaited().cloned().collect(),
+            tags: self.tags.to_store(is_down),
+            servers: Vec::new(),
+        }
     }
 
     pub(in crate::agent) fn is_empty(&self) -> bool {

@@ -63,6 +63,9 @@ pub(crate) struct TrafficArgs {
     /// Name for this endpoint in DNS: primary.db.service.gossip.internal; can be repeated
     #[arg(long, value_name = "NAME")]
     tag: Vec<String>,
+    /// Disable and drain wait until this many nodes of the service stay usable [default: half of them]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(PREFER_MIN_MAX)))]
+    min_usable: Option<u16>,
 }
 
 fn preference() -> PossibleValuesParser {
@@ -71,8 +74,8 @@ fn preference() -> PossibleValuesParser {
 
 impl TrafficArgs {
     pub(crate) fn settings(self) -> TrafficSettings {
-        let Self { prefer, prefer_min, weight, tag } = self;
-        TrafficSettings { prefer, prefer_min, weight, tags: tag }
+        let Self { prefer, prefer_min, weight, tag, min_usable } = self;
+        TrafficSettings { prefer, prefer_min, weight, tags: tag, min_usable }
     }
 }
 

@@ -15,6 +15,7 @@ mod doctor;
 mod force;
 mod health_check;
 mod history;
+mod maintenance;
 mod near;
 mod network;
 mod problem;
@@ -45,6 +46,7 @@ pub use self::health_check::{
     CHECK_TIMEOUT_DEFAULT, CHECK_TIMEOUT_LABEL, CheckSettings, check_without_login,
 };
 pub use self::history::{HistoryEntry, HistoryQuery};
+pub use self::maintenance::{MAINTENANCE_TIMEOUT_MAX, MaintenanceAction, MaintenanceLine, MaintenanceRequest};
 pub use self::near::{CUT_OFF_KEY, REACH_KEY, SHUTDOWN_KEY, STORAGE_KEY, nearness};
 pub use self::network::{
     ANSWER_TASK_PREFIX, AttachRequest, AttachResponse, Attachment, BOOT_LABEL, CallRequest, Conflict, Endpoint,

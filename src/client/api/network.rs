@@ -402,6 +402,8 @@ pub struct EndpointFilter {
     pub near: bool,
     /// As `usable`, but a service without a usable endpoint has its last resort, as in DNS.
     pub last_resort: bool,
+    /// Also the endpoints in which gossipd only keeps its records of maintenance.
+    pub bookkeeping: bool,
 }
 
 /// Stops at the first endpoint beyond the limit of a node. An endpoint takes a hundred times the memory of its shortest JSON.

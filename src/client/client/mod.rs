@@ -15,6 +15,7 @@ mod manual {}
 mod error;
 mod kept;
 mod lead;
+mod maintenance;
 mod networks;
 mod settings;
 mod standing;
@@ -38,6 +39,7 @@ use tokio::io::AsyncRead;
 pub use self::error::ClientError;
 use self::kept::Kept;
 pub use self::lead::Leadership;
+pub use self::maintenance::Maintenance;
 pub use self::networks::{EndpointAction, EndpointLease, NetworkTable, ProgramAnswer};
 pub use self::standing::Standing;
 use self::transport::{Limits, LineStream, RawResponse, Server};

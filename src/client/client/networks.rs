@@ -104,9 +104,9 @@ impl Client {
     /// A problem `bad-request`, `not-found` (no such network), `not-in-cluster`.
     pub async fn endpoints(&self, filter: &EndpointFilter) -> Result<Endpoints, ClientError> {
         // Destructured without `..`, so that a new filter is not forgotten here.
-        let EndpointFilter { network, service, node, state, port, usable, near, last_resort } = filter;
-        let [usable, near, last_resort] =
-            &[*usable, *near, *last_resort].map(|is_set| is_set.then(|| "true".to_owned()));
+        let EndpointFilter { network, service, node, state, port, usable, near, last_resort, bookkeeping } = filter;
+        let [usable, near, last_resort, bookkeeping] =
+            &[*usable, *near, *last_resort, *bookkeeping].map(|is_set| is_set.then(|| "true".to_owned()));
         let query = query_of([
             ("network", network),
             ("service", service),
@@ -116,6 +116,7 @@ impl Client {
             ("usable", usable),
             ("near", near),
             ("last_resort", last_resort),
+            ("bookkeeping", bookkeeping),
         ]);
         self.get(&format!("/v1/endpoints{query}")).await
     }

@@ -6,6 +6,7 @@
 //! | `write_queue`, `generation` | the order of storing, applying and sending, with a disk that is slow, full or gone |
 //! | `boot`, `leases` | the life of own endpoints |
 //! | `ca_rotation` | the next step of a CA rotation. The caller has the keys, so it asks [`Rotation`] itself |
+//! | [`turn`] | when a command may take endpoints out of use. The caller has one [`turn::Turn`] for each command |
 //!
 //! # How to drive it
 //! Pass inputs to the driver, or to [`Driver::node_mut`] if the driver has no method for them. Then carry out all that
@@ -25,6 +26,7 @@ mod generation;
 mod leases;
 #[cfg(test)]
 mod tests;
+pub mod turn;
 mod view;
 mod write_queue;
 

@@ -183,6 +183,13 @@ pub enum Event {
         /// For an attachment of this node: [whether the tables have come](super::Node::has_tables), before and after the change.
         has_tables: (Option<bool>, Option<bool>),
     },
+    /// A note or a mark has changed. That has no revision, so no program has to apply it.
+    Bookkeeping {
+        /// The change of its endpoint.
+        change: RecordChange,
+        /// As in [`Event::Endpoints`].
+        down_since_ms: (Option<u64>, Option<u64>),
+    },
     /// Several endpoints claim the same address, or the conflict has changed or ended.
     AddressConflict {
         /// The number of this change.

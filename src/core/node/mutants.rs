@@ -136,6 +136,8 @@ mutants! {
     NoNearChecks = "no-near-checks",
     /// Without proof, only a datagram tells a node that it is listed as down.
     ReturnNeedsUdp = "return-needs-udp",
+    /// A command takes its turn without a mark.
+    SkipMark = "skip-mark",
 }
 
 impl Mutant {

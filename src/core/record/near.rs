@@ -17,7 +17,7 @@ use super::id::NodeId;
 use super::limits::RecordError;
 use super::publish::{PUBLISH_ADDRESS_LABEL, PUBLISH_SUBNETS_MAX, publish_subnets};
 
-pub use crate::reserved::{PREFER_LABEL, PREFER_MIN_LABEL, TAGS_LABEL, WEIGHT_LABEL};
+pub use crate::reserved::{MIN_USABLE_LABEL, PREFER_LABEL, PREFER_MIN_LABEL, TAGS_LABEL, WEIGHT_LABEL};
 
 /// Label of a node with its region.
 pub const REGION_LABEL: &str = "region";
@@ -26,7 +26,7 @@ pub const ZONE_LABEL: &str = "zone";
 
 /// Largest weight of an endpoint: that of HAProxy.
 pub const WEIGHT_MAX: u16 = 256;
-/// Largest value of [`PREFER_MIN_LABEL`].
+/// Largest value of [`PREFER_MIN_LABEL`] and [`MIN_USABLE_LABEL`].
 pub const PREFER_MIN_MAX: u16 = 1_000;
 /// Longest tag, in bytes: a label of a DNS name (RFC 1035 §2.3.4).
 const TAG_BYTES_MAX: usize = 63;
@@ -66,7 +66,7 @@ impl FromStr for Preference {
     }
 }
 
-/// What the options `--prefer`, `--prefer-min`, `--weight` and `--tag` say, and the keys of a file in `services.d`.
+/// What the options `--prefer`, `--prefer-min`, `--weight`, `--tag` and `--min-usable` say, and the keys of a file in `services.d`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrafficSettings {
     /// Which clients the endpoint serves first.
@@ -77,15 +77,18 @@ pub struct TrafficSettings {
     pub weight: Option<u16>,
     /// Names for it in DNS.
     pub tags: Vec<String>,
+    /// How many nodes of its service keep serving during maintenance.
+    pub min_usable: Option<u16>,
 }
 
 impl TrafficSettings {
     /// The labels with these settings.
     pub fn labels(self) -> impl Iterator<Item = (String, String)> {
-        let Self { prefer, prefer_min, weight, tags } = self;
+        let Self { prefer, prefer_min, weight, tags, min_usable } = self;
         let labels = [
             (PREFER_LABEL, prefer),
             (PREFER_MIN_LABEL, prefer_min.map(|count| count.to_string())),
+            (MIN_USABLE_LABEL, min_usable.map(|count| count.to_string())),
             (WEIGHT_LABEL, weight.map(|weight| weight.to_string())),
             (TAGS_LABEL, Some(tags.join(",")).filter(|tags| !tags.is_empty())),
         ];
@@ -112,6 +115,9 @@ pub fn check_traffic_labels(labels: &Labels) -> Result<(), String> {
         if value(PREFER_LABEL).is_none() {
             return refused(PREFER_MIN_LABEL, text, &format!("also the label {PREFER_LABEL:?}: node, zone or region"));
         }
+    }
+    if let Some(text) = value(MIN_USABLE_LABEL).filter(|_| min_usable(labels).is_none()) {
+        return refused(MIN_USABLE_LABEL, text, &format!("a number from 1 to {PREFER_MIN_MAX}"));
     }
     if let Some(text) = value(WEIGHT_LABEL).filter(|text| number(text, WEIGHT_MAX).is_none()) {
         let expected = format!("a number from 1 to {WEIGHT_MAX}; 'gossipctl endpoint disable' takes all traffic away");
@@ -146,6 +152,11 @@ pub fn weight(labels: &Labels) -> u16 {
 /// An endpoint's tags.
 pub fn tags(labels: &Labels) -> impl Iterator<Item = &str> {
     labels.get(TAGS_LABEL).into_iter().flat_map(|text| text.split(',')).filter(|tag| !tag.is_empty())
+}
+
+/// The value of [`MIN_USABLE_LABEL`].
+pub fn min_usable(labels: &Labels) -> Option<u16> {
+    number(labels.get(MIN_USABLE_LABEL)?, PREFER_MIN_MAX)
 }
 
 /// Where a node is. Without a name, it is unknown.

@@ -1,15 +1,19 @@
-//! What `gossipctl` and the daemon store in endpoints so that maintenance is safe: how an endpoint was registered, notes, and marks.
+//! What is stored in endpoints so that maintenance is safe: how an endpoint was registered, notes, and marks.
 //!
 //! A note and a mark are disabled endpoints without a service, in the network `host`. So they change no traffic, and nodes of all
-//! versions forward them.
+//! versions forward them. They have no revision, and lists leave them out.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::names::{FILE_LABEL, MONITOR_LABEL, NOTE_TASK_PREFIX, REGISTERED_LABEL, TASK_LABEL, WATCH_LABEL};
+use super::names::{
+    CONTAINER_LABEL, FILE_LABEL, MARK_LABEL, MONITOR_LABEL, NOTE_LABEL, NOTE_TASK_PREFIX, REGISTERED_LABEL, TASK_LABEL,
+    WATCH_LABEL,
+};
 use crate::record::NodeId;
-use crate::record::network::{EndpointId, NetworkId};
+use crate::record::near::tags;
+use crate::record::network::{Endpoint, EndpointId, EndpointState, NetworkId};
 
 type Labels = BTreeMap<String, String>;
 
@@ -70,6 +74,28 @@ pub fn is_monitored(labels: &Labels) -> bool {
     !labels.contains_key(TASK_LABEL) && labels.get(MONITOR_LABEL).is_none_or(|value| value != "false")
 }
 
+/// Whether `endpoint disable --all` takes an endpoint. The services agent looks after its containers itself.
+pub fn is_covered_by_all(endpoint: &Endpoint) -> bool {
+    endpoint.service.is_some()
+        && ![TASK_LABEL, CONTAINER_LABEL].iter().any(|label| endpoint.labels.contains_key(*label))
+}
+
+/// Whether an endpoint only carries a note or a mark.
+pub fn is_bookkeeping(endpoint: &Endpoint) -> bool {
+    endpoint.service.is_none() && [NOTE_LABEL, MARK_LABEL].iter().any(|label| endpoint.labels.contains_key(*label))
+}
+
+/// Whether an unhealthy endpoint is not missed, as other endpoints of its node serve all its ports. A database's primary returns as a replica.
+pub fn is_replaced<'a>(endpoint: &Endpoint, of_node: impl IntoIterator<Item = &'a Endpoint>) -> bool {
+    let service = |endpoint: &'a Endpoint| endpoint.service.as_ref().map(|service| &service.name);
+    let own = endpoint.service.as_ref().map(|service| &service.name);
+    let serves = |other: &&'a Endpoint| other.state == EndpointState::Enabled && service(other) == own;
+    let others: Vec<_> = of_node.into_iter().filter(serves).collect();
+    endpoint.state == EndpointState::Unhealthy
+        && !others.is_empty()
+        && endpoint.ports.iter().all(|port| others.iter().any(|other| other.ports.contains(port)))
+}
+
 /// Why an endpoint is out of use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -97,9 +123,29 @@ pub struct Note {
     pub id: EndpointId,
     /// See [`is_held`]. The note stays while such an endpoint is missing.
     pub is_held: bool,
+    /// It was unhealthy already, so nothing waits for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_unhealthy: bool,
+    /// Its tags, which count while it is missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
 }
 
 impl Note {
+    /// The note for an endpoint as it is before the change. `None`: it has no service.
+    pub fn about((network, id): (NetworkId, EndpointId), endpoint: &Endpoint, reason: NoteReason) -> Option<Self> {
+        Some(Self {
+            reason,
+            service: endpoint.service.as_ref()?.name.clone(),
+            task: endpoint.task.clone(),
+            network,
+            id,
+            is_held: is_held(&endpoint.labels),
+            was_unhealthy: endpoint.state == EndpointState::Unhealthy,
+            tags: tags(&endpoint.labels).map(str::to_owned).collect(),
+        })
+    }
+
     /// The task of the endpoint that carries this note. A later note about the same endpoint replaces it.
     pub fn own_task(&self) -> String {
         format!("{NOTE_TASK_PREFIX}{}.{}", self.network, self.id)
@@ -114,6 +160,14 @@ pub struct Mark {
     pub nodes: Vec<NodeId>,
     /// These endpoints of the node that has the mark.
     pub endpoints: Vec<EndpointId>,
+    /// Only in the mark [`IDLE_TASK`](super::IDLE_TASK), which takes nothing out: the endpoints on whose watched ports no server has listened yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub idle: Vec<EndpointId>,
+}
+
+impl Mark {
+    /// A label has room for so many ids.
+    pub const ENDPOINTS_MAX: usize = 500;
 }
 
 #[cfg(feature = "json")]

@@ -35,7 +35,8 @@ pub use self::failures::{Failure, Silence};
 pub use self::features::{Feature, Programs};
 pub use self::links::{AGENT_LINKS, BRIDGE_LINK, CLIENTS_LINK, SECURE_LINK, TUNNEL_LINK};
 pub use self::maintenance::{
-    Mark, NO_CHECK, Note, NoteReason, Registered, WATCH_PORT, exported_labels, is_held, is_monitored, is_registered,
+    Mark, NO_CHECK, Note, NoteReason, Registered, WATCH_PORT, exported_labels, is_bookkeeping, is_covered_by_all,
+    is_held, is_monitored, is_registered, is_replaced,
 };
 pub use self::names::*;
 pub use self::reports::ReportKind;

@@ -68,6 +68,8 @@ names! {
     REBALANCE_LABEL = "gossipd.rebalance", Label, User, 1;
     /// Label of a service: `false` if `gossipctl status` and the alerts leave it out.
     MONITOR_LABEL = "gossipd.monitor", Label, User, 6;
+    /// Label of an endpoint: how many nodes of its service keep serving during maintenance. Default: half of them.
+    MIN_USABLE_LABEL = "gossipd.min-usable", Label, User, 12;
     /// Label of a service: `engine` if its tasks get the socket of the Docker Engine, when they mount that socket.
     DOCKER_SOCKET_LABEL = "gossipd.docker-socket", Label, User, 2;
     /// Label of a service: `copy` if its configs are copied into its volumes. Label of a container: `mounted` if it has a config that this would copy.
@@ -114,7 +116,7 @@ names! {
     /// Label of a [`NOTE_TASK_PREFIX`] endpoint: a [`Note`](super::Note).
     NOTE_LABEL = "gossipd.maintenance", Label, Daemon, 11;
     /// Label of a [`MARK_TASK_PREFIX`] endpoint: a [`Mark`](super::Mark).
-    MARK_LABEL = "gossipd.turn", Label, Program, 11;
+    MARK_LABEL = "gossipd.turn", Label, Daemon, 11;
     /// Label of an unhealthy endpoint: why its health check fails. The endpoint's node writes it.
     CHECK_FAILURE_LABEL = "gossipd.check.failure", Label, Daemon, 3;
     /// Label beside [`CHECK_FAILURE_LABEL`] if the watch of a port has taken the endpoint out: see [`Silence`](super::Silence).
@@ -175,8 +177,10 @@ names! {
     NOTIFY_TASK_PREFIX = "notify.", Task, Program, 9;
     /// Beginning of the task of a disabled endpoint that says that another endpoint is out for maintenance.
     NOTE_TASK_PREFIX = "gossipd-maintenance.", Task, Daemon, 11;
-    /// Beginning of the task of the disabled endpoint that a command leases while it takes its turn.
-    MARK_TASK_PREFIX = "gossipd-turn.", Task, Program, 11;
+    /// Beginning of the task of the disabled endpoint that the daemon leases while a command takes its turn.
+    MARK_TASK_PREFIX = "gossipd-turn.", Task, Daemon, 11;
+    /// The mark with which a node names its endpoints whose servers have never listened.
+    IDLE_TASK = "gossipd-turn.idle", Task, Daemon, 12;
     /// The specs of services.
     SERVICES = "services/", Register, Agent, 1;
     /// The specs of overlay networks.

@@ -34,6 +34,7 @@ use crate::record::network::{
     NetworkId,
 };
 use crate::record::{ClusterId, NodeId, Version};
+use crate::reserved::{MARK_LABEL, NOTE_LABEL, is_bookkeeping};
 
 /// Largest body, in bytes: an endpoint, and space for fields of later formats.
 pub const BODY_BYTES_MAX: usize = ENDPOINT_BYTES_MAX + 4 * 1024;
@@ -188,6 +189,11 @@ impl Body {
     pub fn may_have(&self, text: &str) -> bool {
         let Some((first, rest)) = text.as_bytes().split_first() else { return true };
         self.0.windows(text.len()).any(|part| part.split_first() == Some((first, rest)))
+    }
+
+    /// Whether the record is an endpoint that only carries a note or a mark.
+    pub fn is_bookkeeping(&self) -> bool {
+        (self.may_have(NOTE_LABEL) || self.may_have(MARK_LABEL)) && self.endpoint().is_ok_and(|it| is_bookkeeping(&it))
     }
 
     /// Decodes an endpoint, also from a later format.

@@ -60,7 +60,7 @@ fn watched_port_and_note_of_a_released_version_stay_in_effect() {
     let node = start(&super::latest().with_file_name("0.11.0").join("third"), "manager");
     // Only `listened.json` tells that this port has had a server.
     assert_eq!(node.get("/v1/endpoints/watched").json()["state"], "unhealthy");
-    let has_note = || node.get("/v1/endpoints?node=self").body.contains("gossipd.maintenance");
+    let has_note = || node.get("/v1/endpoints?node=self&bookkeeping=true").body.contains("gossipd.maintenance");
     assert!(has_note());
     node.ctl(&["endpoint", "add", "resting", "--port", "8009", "--check", "none"]).ok();
     wait_for("the end of the note", || if has_note() { Err(String::new()) } else { Ok(()) });

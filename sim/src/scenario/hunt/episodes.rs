@@ -13,7 +13,7 @@ use super::work::WorkKind;
 use super::{Draft, MS, SECOND_US};
 use crate::scenario::plan::{Disk, DiskTrouble, Profile, SpecSetting, What};
 use crate::scenario::write_workload::{NETWORK, WriteKind};
-use crate::world::promises::deadlines::Deadlines;
+use crate::world::promises::deadlines::{DEPLOY_US, Deadlines};
 
 /// The state that the episodes of a run are about.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,6 +43,8 @@ enum Episode {
     Outage,
     /// A disk misses deletions: it is restored from a backup, takes no writes, or is off until its node is forgotten.
     OldDisk,
+    /// Deploys of one service begin together, and take turns. Some of the runs of `Attach` are of this kind.
+    Deploys,
 }
 
 /// Kinds with more ways to go wrong are in it twice.
@@ -98,6 +100,7 @@ impl Draft {
     pub(super) fn draw_short_run(&mut self) -> u64 {
         let episode = self.one_of(&EPISODES);
         let episode = if episode == Episode::Rights && self.chance(30) { Episode::Stranger } else { episode };
+        let episode = if episode == Episode::Attach && self.chance(40) { Episode::Deploys } else { episode };
         self.draw_cluster_for(episode);
         self.work_kinds = self.some_of(&WorkKind::ALL);
         self.work_kinds.retain(|kind| *kind != WorkKind::RegisterBurst);
@@ -118,7 +121,7 @@ impl Draft {
         if episode == Episode::Outage {
             at_us += REGISTERED_US;
         }
-        let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk | Episode::Stranger);
+        let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk | Episode::Stranger | Episode::Deploys);
         for _ in 0..if is_slow { 1 } else { self.within(1..7) } {
             at_us = self.episode(episode, at_us) + self.around(100 * MS..2 * SECOND_US);
         }
@@ -166,8 +169,34 @@ impl Draft {
             Episode::Stranger => return self.stranger(at_us),
             Episode::Flapping => return self.flapping(at_us),
             Episode::OldDisk => return self.old_disk(at_us),
+            Episode::Deploys => return self.deploys(at_us),
         }
         time.end
+    }
+
+    /// Most hosts deploy within milliseconds. In one run of three, no fault disturbs them.
+    fn deploys(&mut self, at_us: u64) -> u64 {
+        for host in 0..self.nodes {
+            self.call(host, at_us, CallKind::Register);
+        }
+        let begin_us = at_us + REGISTERED_US;
+        for host in 0..self.nodes {
+            let called_us = begin_us + self.around(100..200 * MS);
+            if self.chance(90) {
+                self.call(host, called_us, CallKind::Deploy);
+            }
+        }
+
+        let time = begin_us - 200 * MS..begin_us + self.around(500 * MS..4 * SECOND_US);
+        match self.below(3) {
+            0 => self.short_storm(&time),
+            1 => {
+                let host = self.any_host();
+                self.hit(&DELAYS, host, &time);
+            }
+            _ => {}
+        }
+        begin_us + self.nodes as u64 * DEPLOY_US + SECOND_US
     }
 
     /// What is left of `time` a moment after it has begun.

@@ -153,11 +153,15 @@ pub enum CallKind {
     AdmitNext,
     /// `gossipctl backup`. A fault with the disk `restored` uses it.
     Backup,
+    /// The host gets the service that all such hosts share.
+    Register,
+    /// `gossipctl endpoint disable` of that service, some work, and `endpoint enable`.
+    Deploy,
 }
 
 impl CallKind {
     /// A call of each kind.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Metadata { bytes: 0 },
         Self::LeaderTerm,
         Self::ServicesAgent,
@@ -171,6 +175,8 @@ impl CallKind {
         Self::RotateCa,
         Self::AdmitNext,
         Self::Backup,
+        Self::Register,
+        Self::Deploy,
     ];
 
     /// Its name in reports.
@@ -189,6 +195,8 @@ impl CallKind {
             Self::RotateCa => "rotate-ca",
             Self::AdmitNext => "admit-next",
             Self::Backup => "backup",
+            Self::Register => "register-service",
+            Self::Deploy => "deploy",
         }
     }
 }

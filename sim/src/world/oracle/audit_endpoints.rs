@@ -217,7 +217,9 @@ impl World {
                 let held = node.endpoints().version(scope, self.id_of(owner)?);
                 let row = view.get(owner as usize);
                 let is_active = owner == self.owner(host) || row.is_some_and(|row| row.status.is_up());
-                let is_attached = || view.endpoints().get((owner, ATTACHMENTS), &[number; 16]).is_some();
+                let is_attached = || {
+                    view.endpoints().get((owner, ATTACHMENTS), write_workload::network_id(number).as_bytes()).is_some()
+                };
                 let is_shown = number == ATTACHMENTS || is_attached();
                 let content = view.endpoints().content((owner, number));
                 (held != Version::NONE && is_shown).then_some((owner, ((content, held), is_active)))

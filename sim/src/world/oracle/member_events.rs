@@ -178,6 +178,7 @@ impl World {
                 self.note_revision(observer, revision);
                 self.note_endpoint(observer, &change, down_since_ms);
             }
+            Event::Bookkeeping { change, down_since_ms } => self.note_endpoint(observer, &change, down_since_ms),
             Event::AddressConflict { revision, .. } => self.note_revision(observer, revision),
             Event::Removed(_) => self.note_removal(observer),
             Event::LeaveDone { acknowledged } => {

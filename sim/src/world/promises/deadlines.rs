@@ -40,6 +40,9 @@ pub(crate) struct Deadlines {
     pub(crate) longer_start_us: u64,
 }
 
+/// The time that each of several deploys may take: its turn, its change, its work and its return.
+pub(crate) const DEPLOY_US: u64 = 3_000_000;
+
 impl Deadlines {
     pub(crate) fn new(config: &Config, network: &Network) -> Self {
         let one_way_us = network.latency_us.iter().flatten().copied().max().unwrap_or_default();

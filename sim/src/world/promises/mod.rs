@@ -16,6 +16,7 @@
 //! | `views`, `starts` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
 //! | `claims` | whether a node may say that it is isolated, not joined or muted |
 //! | `attaches`, `addresses` | what a network agent relies on: whole tables, and who owns an address |
+//! | `turns` | what deploys leave of a service, and that each gets its turn |
 //! | `early` | how early: what no node may show yet |
 //! | `at_rest` | a cluster without changes: its traffic, and all lists and disks |
 //! | `told_specs`, `told_writes`, `told_calls`, `waits` | what operators and programs were told |
@@ -37,6 +38,7 @@ mod starts;
 mod told_calls;
 mod told_specs;
 mod told_writes;
+mod turns;
 mod views;
 mod waits;
 

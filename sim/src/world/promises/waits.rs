@@ -13,6 +13,7 @@ use gossipd::wire::endpoint_delta::{Scope, VersionRef};
 use super::calm::{Harm, Look};
 use crate::checks::{Excuse, Rule, maybe_entry};
 use crate::report::units::span;
+use crate::scenario::write_workload::network_id;
 use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 use crate::world::World;
 use crate::world::host::HostId;
@@ -236,7 +237,12 @@ impl World {
                     && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
                 // Programs see a table only while its owner shows as attached. An earlier detach may arrive after the acknowledgement.
                 let is_shown = table.1 == ATTACHMENTS
-                    || self.oracle.view(host).endpoints().get((table.0, ATTACHMENTS), &[table.1; 16]).is_some()
+                    || self
+                        .oracle
+                        .view(host)
+                        .endpoints()
+                        .get((table.0, ATTACHMENTS), network_id(table.1).as_bytes())
+                        .is_some()
                     || self.oracle.endpoints.has_detached(table.0, table.1);
                 let is_held = is_shown && node.endpoints().version(version.scope, version.owner) >= version.version;
                 !holds || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied

@@ -16,12 +16,12 @@ use gossipd::cli::table::{milliseconds, or_dash, printable, table};
 use gossipd_core::listeners::Listeners;
 use gossipd_core::reserved::TASK_LABEL;
 
+use crate::api::EndpointFilter;
 use crate::api::{Diagnosis, Endpoint, Finding, FindingCode, HostCheck, PathStatus, PeerCheck, Severity};
 use crate::client::Client;
 use crate::complete;
 use crate::findings;
 use crate::loopback::{self, Listens};
-use crate::maintenance::notes::endpoints_on;
 use crate::options::wait;
 use crate::output::{Failure, Outcome, json};
 use crate::record::network::EndpointState;
@@ -84,7 +84,8 @@ pub(crate) async fn run(socket: &Path, args: DoctorArgs) -> Result<Outcome, Fail
     }
     if nodes.is_empty() {
         // A node in no cluster has no list.
-        let own = endpoints_on(&client, "self").await.unwrap_or_default();
+        let filter = EndpointFilter { node: Some("self".to_owned()), ..EndpointFilter::default() };
+        let own = client.endpoints(&filter).await.map(|list| list.endpoints).unwrap_or_default();
         diagnosis.findings.extend(ufw::blocked_services(&own).await);
         let _ = tokio::time::timeout(SERVERS_DEADLINE, probe_servers(&own, &mut diagnosis.findings)).await;
     }

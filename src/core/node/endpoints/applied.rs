@@ -37,6 +37,9 @@ impl ServiceTag {
     /// Stands for no service.
     pub const NONE: Self = Self(0);
 
+    /// Stands for the clients of programs without write access. They delay only a question with this tag.
+    pub const READERS: Self = Self(0x7e_ade5);
+
     /// FNV-1a of the name, between the two constants.
     pub fn of(service: &str) -> Self {
         let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
@@ -55,6 +58,9 @@ impl ServiceTag {
     const fn is_asked_by(self, question: Version) -> bool {
         let asked = question.seq >> FIELD_BITS & FIELD_MASK;
         let names_service = question.seq >> (2 * FIELD_BITS) == QUESTION && asked != Self::ALL.0;
+        if self.0 == Self::READERS.0 || names_service && asked == Self::READERS.0 {
+            return names_service && asked == self.0;
+        }
         !names_service || asked == self.0 || asked != Self::NONE.0 && self.0 == Self::ALL.0
     }
 }
@@ -163,13 +169,18 @@ mod tests {
         assert_eq!(web.question(7).seq >> 48, 0xa55e, "nodes of other versions read this");
         let untagged = Version { generation: 0, seq: 0x1234_5678_9abc_def0 };
         let rows = [
-            (web.question(1), [true, false, true]),
-            (ServiceTag::NONE.question(2), [false, false, false]),
-            (ServiceTag::ALL.question(u64::MAX), [true, true, true]),
-            (untagged, [true, true, true]),
+            (web.question(1), [true, false, true, false]),
+            (ServiceTag::NONE.question(2), [false, false, false, false]),
+            (ServiceTag::ALL.question(u64::MAX), [true, true, true, false]),
+            (ServiceTag::READERS.question(3), [false, false, false, true]),
+            (untagged, [true, true, true, false]),
         ];
         for (question, waits) in rows {
-            assert_eq!([web, db, ServiceTag::ALL].map(|tag| tag.is_asked_by(question)), waits, "{question:?}");
+            assert_eq!(
+                [web, db, ServiceTag::ALL, ServiceTag::READERS].map(|tag| tag.is_asked_by(question)),
+                waits,
+                "{question:?}"
+            );
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::node::mutants::Mutant;
 use crate::node::{Cause, Event, Instant, Now};
 use crate::record::NodeId;
 use crate::record::network::{Endpoint, EndpointState, NetworkId};
+use crate::reserved::is_bookkeeping;
 
 /// How long a conflict may last before it is a finding. A network agent resolves it within a few round trips.
 const CONFLICT_PATIENCE: Duration = Duration::from_secs(10);
@@ -134,9 +135,17 @@ pub(super) fn mark_down(
 pub(super) fn publish(
     core: &mut Context,
     cause: Cause,
-    change: RecordChange,
+    mut change: RecordChange,
     down_since_ms: (Option<u64>, Option<u64>),
 ) {
+    if let RecordChange::Endpoint { old, new, .. } = &mut change {
+        if old.iter().chain(new.iter()).all(|endpoint| is_bookkeeping(endpoint)) {
+            return core.effect(Event::Bookkeeping { change, down_since_ms });
+        }
+        old.take_if(|old| is_bookkeeping(old));
+        new.take_if(|new| is_bookkeeping(new));
+    }
+
     let has_tables = match &change {
         RecordChange::Attachment { owner, network, .. } => core.has_tables(*owner, *network),
         RecordChange::Endpoint { .. } => None,

@@ -152,6 +152,11 @@ impl Member {
         self.spec.availability().or(self.meta.as_ref().map(|meta| meta.availability))
     }
 
+    /// Whether its machine has announced that it shuts down.
+    pub fn is_shutting_down(&self) -> bool {
+        self.meta.as_ref().is_some_and(|meta| *meta.shuts_down)
+    }
+
     /// The region and the zone: as a manager has labelled the node, else as it says itself.
     pub fn place(&self) -> Place<'_> {
         let label = |label: &str| {

@@ -64,6 +64,11 @@ impl Answers {
         }
     }
 
+    /// The index of the latest catalog.
+    pub(super) const fn index(&self) -> u64 {
+        self.index
+    }
+
     /// Drops the catalog, and closes the channels of all answers.
     pub(super) fn clear(&mut self) {
         *self = Self { index: self.index, ..Self::default() };

@@ -1,11 +1,12 @@
 //! `gossipctl consul`: answers the reading part of Consul's catalog and health API, from the event stream.
 //!
-//! `query` reads a request, `catalog` makes its answer, and `answers` gives that an index. The catalog changes only while the
+//! `query` reads a request, `catalog` makes its answer, and `answers` gives that an index. `readers` knows who has read it. The catalog changes only while the
 //! daemon's lists are whole, so that no client gets an empty list by mistake.
 
 mod answers;
 mod catalog;
 mod query;
+mod readers;
 
 use std::io::{self, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -16,22 +17,24 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clap::Args;
 use http_body_util::Full;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::answers::{Answers, index_at};
 use self::catalog::{Catalog, Changes, key};
-use self::query::{Refusal, Route};
-use crate::api::watch::{Topic, Values};
+use self::query::{Query, Refusal, Route};
+use self::readers::{RECENT, Readers};
+use crate::api::AppliedReport;
+use crate::api::watch::Values;
 use crate::client::{Client, Notice, Standing, Update, WatchOptions};
 use crate::follow::next_notice;
 use crate::output::{Exit, Failure, Outcome};
-use crate::record::network::HOST_NETWORK;
+use crate::record::network::{HOST_NETWORK, NetworkId};
 
 /// Prometheus keeps one request waiting for each service.
 const WAITING_MAX: usize = 4_096;
@@ -42,6 +45,12 @@ const PAUSE_FACTOR: u32 = 4;
 const IDLE_MAX: Duration = Duration::MAX;
 /// Without the event stream: the time between two questions whether the node is still a member.
 const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(500);
+/// The daemon stops waiting for a program after 60 s without a report.
+const REPORT_INTERVAL: Duration = Duration::from_secs(20);
+/// Time between two looks at clients that are behind.
+const READERS_INTERVAL: Duration = Duration::from_millis(100);
+/// So much of the header `User-Agent` tells clients apart.
+const AGENT_BYTES_MAX: usize = 64;
 
 /// Arguments of `consul`.
 #[derive(Debug, Args)]
@@ -66,6 +75,7 @@ pub(crate) struct ConsulArgs {
 #[derive(Default)]
 struct State {
     answers: Answers,
+    readers: Readers,
     /// The catalog is of a node whose lists may be incomplete.
     is_partial: bool,
     /// Since when the node is isolated, or the daemon is away.
@@ -78,6 +88,8 @@ struct News {
     changes: Changes,
     /// The changes are those of an empty catalog.
     is_snapshot: bool,
+    /// The revision of the last update.
+    revision: u64,
 }
 
 impl News {
@@ -85,23 +97,28 @@ impl News {
         self.changes.members.is_empty() && self.changes.endpoints.is_empty()
     }
 
-    fn add(&mut self, update: Update) {
+    fn add(&mut self, update: Update, network: NetworkId) {
         let Changes { members, endpoints } = &mut self.changes;
         match update {
-            Update::Snapshot { members, endpoints, .. } => {
-                *self = Self { changes: Changes::of(members.iter(), endpoints.iter()), is_snapshot: true };
+            Update::Snapshot { members, endpoints, revision, .. } => {
+                let listed = endpoints.iter().filter(|endpoint| endpoint.network == network);
+                *self = Self { changes: Changes::of(members.iter(), listed), is_snapshot: true, revision };
             }
-            Update::Change(change) => match change.values {
-                Values::Members { old, new } => {
-                    members.extend(old.map(|old| (old.id, None)));
-                    members.extend(new.map(|new| (new.id, Some(*new))));
+            Update::Change(change) => {
+                self.revision = change.revision;
+                let is_listed = change.values.network() == Some(network);
+                match change.values {
+                    Values::Members { old, new } => {
+                        members.extend(old.map(|old| (old.id, None)));
+                        members.extend(new.map(|new| (new.id, Some(*new))));
+                    }
+                    Values::Endpoints { old, new } if is_listed => {
+                        endpoints.extend(old.map(|old| (key(&old), None)));
+                        endpoints.extend(new.map(|new| (key(&new), Some(*new))));
+                    }
+                    _ => {}
                 }
-                Values::Endpoints { old, new } => {
-                    endpoints.extend(old.map(|old| (key(&old), None)));
-                    endpoints.extend(new.map(|new| (key(&new), Some(*new))));
-                }
-                _ => {}
-            },
+            }
             Update::Resumed { .. } | Update::Resync { .. } => {}
         }
     }
@@ -111,12 +128,16 @@ struct Server {
     args: ConsulArgs,
     state: Mutex<State>,
     waiting: Semaphore,
+    /// The revision that the catalog has.
+    revision: watch::Sender<Option<u64>>,
 }
 
 /// Serves until the process ends.
 pub(crate) async fn run(socket: &Path, args: ConsulArgs) -> Result<Outcome, Failure> {
     let (client, name) = (Client::connect(socket).await?, &args.network);
-    if name != HOST_NETWORK && !client.network(name).await?.attached {
+    let other = if name == HOST_NETWORK { None } else { Some(client.network(name).await?) };
+    let network = other.as_ref().map_or(NetworkId::HOST, |other| other.id);
+    if other.is_some_and(|other| !other.attached) {
         let message = format!("this node does not know the endpoints of {name}: run 'gossipctl network attach {name}'");
         return Err(Failure::new(Exit::Failed, message));
     }
@@ -124,8 +145,10 @@ pub(crate) async fn run(socket: &Path, args: ConsulArgs) -> Result<Outcome, Fail
     let _ = gossipd_core::open_files::raise_limit();
     let failed = |error| Failure::new(Exit::Failed, format!("cannot listen on {}: {error}; see --listen", args.listen));
     let listener = TcpListener::bind(args.listen).await.map_err(failed)?;
-    let _ = writeln!(io::stdout(), "http://{}", listener.local_addr().map_err(failed)?);
-    let server = Arc::new(Server { args, state: Mutex::default(), waiting: Semaphore::new(WAITING_MAX) });
+    let address = listener.local_addr().map_err(failed)?;
+    let _ = writeln!(io::stdout(), "http://{address}");
+    let (waiting, revision) = (Semaphore::new(WAITING_MAX), watch::Sender::new(None));
+    let server = Arc::new(Server { args, state: Mutex::default(), waiting, revision });
     let shared = Arc::clone(&server);
     let answer = move |request: Request<_>| {
         let (server, (head, _)) = (Arc::clone(&shared), request.into_parts());
@@ -137,7 +160,8 @@ pub(crate) async fn run(socket: &Path, args: ConsulArgs) -> Result<Outcome, Fail
         }
     };
     tokio::select! {
-        result = server.follow(&client) => result,
+        result = server.follow(&client, network) => result,
+        never = server.report_reads(&client, address) => never,
         () = gossipd::cli::http::serve(&listener, CONNECTIONS_MAX, IDLE_MAX, answer) => Ok(Outcome::default()),
     }
 }
@@ -154,10 +178,9 @@ impl Server {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn follow(&self, client: &Client) -> Result<Outcome, Failure> {
-        let (topics, networks) = (vec![Topic::Members, Topic::Endpoints], vec![self.args.network.clone()]);
-        let options = WatchOptions { topics, networks, ..WatchOptions::default() };
-        let watch = || client.watch(options.clone());
+    async fn follow(&self, client: &Client, network: NetworkId) -> Result<Outcome, Failure> {
+        // The reports need the revisions of all changes.
+        let watch = || client.watch(WatchOptions::default());
         let mut updates = watch();
         let (mut news, mut standing) = (News::default(), Standing::Disconnected);
         let (mut has_catalog, mut pause_ends) = (false, Instant::now());
@@ -167,12 +190,16 @@ impl Server {
             let is_partial = self.state().is_partial;
             let is_better = is_whole || standing == Standing::NotSynced && (is_partial || !has_catalog);
             let has_news = news.is_snapshot || has_catalog && (!news.is_empty() || is_whole && is_partial);
+            if is_whole && !has_news {
+                self.revision.send_if_modified(|known| known.replace(news.revision) != Some(news.revision));
+            }
             tokio::select! {
                 biased;
                 () = sleep_until(pause_ends), if is_better && has_news => {
                     self.state().is_partial = !is_whole;
                     let (begun, index) = (Instant::now(), index_at(SystemTime::now()));
-                    let News { changes, is_snapshot } = std::mem::take(&mut news);
+                    let News { changes, is_snapshot, revision } = std::mem::take(&mut news);
+                    news.revision = revision;
                     if is_snapshot {
                         self.state().answers.set(index, Catalog::of(changes, &self.args.datacenter, self.args.udp_ports));
                     } else {
@@ -188,7 +215,7 @@ impl Server {
                 }
                 notice = next_notice(&mut updates) => if let Some(notice) = notice? {
                     match notice {
-                        Notice::Update(update) => news.add(update),
+                        Notice::Update(update) => news.add(update, network),
                         Notice::Standing(told) => standing = told,
                         _ => {}
                     }
@@ -197,6 +224,37 @@ impl Server {
                 }
             }
         }
+    }
+
+    /// Tells the daemon up to which revision the clients have read the catalog. A daemon that is away, or refuses, misses no more than that.
+    async fn report_reads(&self, client: &Client, address: SocketAddr) -> ! {
+        let mut revisions = self.revision.subscribe();
+        loop {
+            let _ = timeout(REPORT_INTERVAL, revisions.changed()).await;
+            let revision = *revisions.borrow_and_update();
+            let index = self.state().answers.index();
+            let are_behind = || {
+                let State { answers, readers, .. } = &mut *self.state();
+                readers.are_behind(index, answers)
+            };
+            let end = Instant::now() + RECENT;
+            while are_behind() && Instant::now() < end {
+                sleep(READERS_INTERVAL).await;
+            }
+
+            let settled = self.state().readers.settled;
+            sleep_until(settled.unwrap_or_else(Instant::now)).await;
+            let _ = client.report_read(&AppliedReport { revision, name: Some(format!("consul {address}")) }).await;
+        }
+    }
+
+    /// Notes that the sender of a request has the answer with this index.
+    fn note_read(&self, request: &Parts, query: &Query, index: u64) -> Arc<()> {
+        let agent = request.headers.get(USER_AGENT).map(|agent| agent.as_bytes().iter().copied().take(AGENT_BYTES_MAX));
+        let reader =
+            (request.extensions.get::<SocketAddr>().map(SocketAddr::ip), agent.into_iter().flatten().collect());
+        let State { answers, readers, .. } = &mut *self.state();
+        readers.note((reader, query.clone()), index, answers)
     }
 
     /// A web page can make its own name resolve to this address, and then read the answers.
@@ -240,12 +298,14 @@ impl Server {
                 .waiting
                 .try_acquire()
                 .map_err(|_| refusal(StatusCode::TOO_MANY_REQUESTS, "too many requests wait"))?;
+            let _waiting = self.note_read(request, &query, known);
             timeout(wait, answer.changed()).await.unwrap_or(Ok(())).map_err(|_| unavailable())?;
         }
         let (index, body) = answer.borrow().clone();
         if !is_of_use(&body) {
             return Err(unavailable());
         }
+        self.note_read(request, &query, index);
         let (status, body) = if query.route == Route::MissingKey {
             (StatusCode::NOT_FOUND, Bytes::new())
         } else {

@@ -1,4 +1,4 @@
-//! Changes endpoints of this node, by name or by service: what `gossipctl endpoint disable`, `enable` and `rm` share, and `rm` itself.
+//! `gossipctl endpoint rm`, and the arguments that name endpoints of this node.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,24 +8,23 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 use gossipd_core::reserved::Note;
 
-use crate::api::{Endpoint, EndpointFilter};
+use crate::api::{Endpoint, EndpointFilter, EndpointsRequest};
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::complete;
-use crate::maintenance::notes::{self, is_about};
 use crate::names::unconfirmed;
 use crate::options::{WaitArgs, reject_duration_as_name};
 use crate::output::{Exit, Failure, Outcome};
-use crate::record::network::{EndpointId, EndpointState};
+use crate::record::network::{EndpointId, HOST_NETWORK};
 
 /// The arguments that name endpoints.
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
     /// Network of the endpoints, by name or id. Needed if a task is in several networks
     #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
-    network: Option<String>,
+    pub(super) network: Option<String>,
     /// All endpoints of this service on this node; can be repeated
     #[arg(long, value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new())]
-    service: Vec<String>,
+    pub(super) service: Vec<String>,
     /// Endpoints, by id, unique prefix of an id, or task
     #[arg(required = true, conflicts_with = "service", value_name = "ENDPOINT", add = ArgValueCandidates::new(complete::endpoints))]
     pub(super) endpoints: Vec<String>,
@@ -41,9 +40,9 @@ pub(crate) struct RmArgs {
 }
 
 /// The endpoints that a command line names.
-pub(super) struct Selection {
+struct Selection {
     network: Option<String>,
-    pub(super) services: Vec<String>,
+    services: Vec<String>,
     references: Vec<String>,
 }
 
@@ -55,7 +54,7 @@ impl From<SelectionArgs> for Selection {
 
 impl Selection {
     /// Those of this node's endpoints that the daemon will change. It reports an unknown or ambiguous name then.
-    pub(super) async fn resolve<'a>(&self, client: &Client, own: &'a [Endpoint]) -> Result<Vec<&'a Endpoint>, Failure> {
+    async fn resolve<'a>(&self, client: &Client, own: &'a [Endpoint]) -> Result<Vec<&'a Endpoint>, Failure> {
         let network = match &self.network {
             Some(reference) => Some(client.network(reference).await?.id),
             None => None,
@@ -80,7 +79,7 @@ impl Selection {
     }
 
     /// Removes the names that only a note knows, as their endpoints have vanished. Returns these notes, each with its carrier.
-    pub(super) fn take_missing(&mut self, own: &[Endpoint]) -> Vec<(EndpointId, Note)> {
+    fn take_missing(&mut self, own: &[Endpoint]) -> Vec<(EndpointId, Note)> {
         let notes = own.iter().filter_map(|carrier| Some((carrier.id, Note::of(&carrier.labels)?)));
         let is_named = |note: &Note| {
             self.services.contains(&note.service)
@@ -97,9 +96,8 @@ impl Selection {
     }
 }
 
-/// The output for the result of [`Selection::take_missing`]: each task on a line, as for an endpoint that was changed.
-pub(super) fn task_lines(missing: &[(EndpointId, Note)]) -> String {
-    missing.iter().filter_map(|(_, note)| note.task.as_deref()).flat_map(|task| [task, "\n"]).collect()
+fn is_about(note: &Note, endpoint: &Endpoint) -> bool {
+    (note.network, note.id) == (endpoint.network, endpoint.id)
 }
 
 /// Runs `endpoint rm`.
@@ -108,14 +106,15 @@ pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failu
     reject_duration_as_name(&selection.endpoints, wait)?;
     let client = Client::connect(socket).await?;
     let mut selection = Selection::from(selection);
-    let own = notes::endpoints_on(&client, "self").await?;
+    let filter = EndpointFilter { node: Some("self".to_owned()), bookkeeping: true, ..EndpointFilter::default() };
+    let own = client.endpoints(&filter).await?.endpoints;
     let missing = selection.take_missing(&own);
     let removed = selection.resolve(&client, &own).await?;
     if !super::retire::has_unit_failed() {
         super::retire::disable(&client, &removed).await;
     }
 
-    let mut change = Change::new(&client, EndpointAction::Remove, wait);
+    let mut change = Change { client: &client, wait, outcome: Outcome::default() };
     change.selection(&selection).await?;
     let mut outcome = change.outcome;
 
@@ -123,33 +122,34 @@ pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failu
     let is_void = |note: &Note| removed.iter().any(|endpoint| is_about(note, endpoint));
     let void =
         own.iter().filter(|carrier| Note::of(&carrier.labels).as_ref().is_some_and(is_void)).map(|carrier| carrier.id);
-    match notes::write(&client, &[], void.chain(missing.iter().map(|(carrier, _)| *carrier)).collect()).await {
-        Ok(()) => outcome.out.push_str(&task_lines(&missing)),
-        Err(error) => outcome.record(error)?,
+    let remove: Vec<_> = void.chain(missing.iter().map(|(carrier, _)| *carrier)).collect();
+    if !remove.is_empty() {
+        match client
+            .set_endpoints(HOST_NETWORK, &EndpointsRequest { remove, ..EndpointsRequest::default() }, None)
+            .await
+        {
+            Ok(_) => outcome
+                .out
+                .extend(missing.iter().filter_map(|(_, note)| note.task.as_deref()).flat_map(|task| [task, "\n"])),
+            Err(error) => outcome.record(error)?,
+        }
     }
     Ok(outcome)
 }
 
-pub(super) fn name(endpoint: &Endpoint) -> String {
+fn name(endpoint: &Endpoint) -> String {
     endpoint.task.clone().unwrap_or_else(|| endpoint.id.to_string())
 }
 
-/// One action on several endpoints. If one fails, the others are still changed.
-pub(super) struct Change<'a> {
+/// The removal of several endpoints. If one fails, the others are still removed.
+struct Change<'a> {
     client: &'a Client,
-    action: EndpointAction,
     wait: Option<Duration>,
-    pub(super) outcome: Outcome,
-    /// The endpoints after the change, unless it has removed them.
-    pub(super) changed: Vec<Endpoint>,
+    outcome: Outcome,
 }
 
-impl<'a> Change<'a> {
-    pub(super) fn new(client: &'a Client, action: EndpointAction, wait: Option<Duration>) -> Self {
-        Self { client, action, wait, outcome: Outcome::default(), changed: Vec::new() }
-    }
-
-    pub(super) async fn selection(&mut self, selection: &Selection) -> Result<(), Failure> {
+impl Change<'_> {
+    async fn selection(&mut self, selection: &Selection) -> Result<(), Failure> {
         let network = selection.network.as_deref();
         for service in &selection.services {
             self.service(service, network).await?;
@@ -157,11 +157,10 @@ impl<'a> Change<'a> {
 
         let mut changed = Vec::new();
         for reference in &selection.references {
-            match self.client.change_endpoint(reference, network, self.action, self.wait).await {
+            match self.client.change_endpoint(reference, network, EndpointAction::Remove, self.wait).await {
                 Ok(answer) => {
                     self.outcome.out.push_str(&format!("{reference}\n"));
                     self.outcome.failures.extend(unconfirmed(self.client, reference, &answer.seen.unconfirmed).await);
-                    self.changed.extend(answer.endpoints);
                     changed.push(reference);
                 }
                 Err(error) => self.outcome.record(error)?,
@@ -203,19 +202,20 @@ impl<'a> Change<'a> {
     }
 
     /// `endpoints` are sorted by network. `what` names them in an error.
-    pub(super) async fn endpoints(&mut self, endpoints: &[&Endpoint], what: &str) -> Result<(), Failure> {
+    async fn endpoints(&mut self, endpoints: &[&Endpoint], what: &str) -> Result<(), Failure> {
         for of_network in endpoints.chunk_by(|one, next| one.network == next.network) {
             for (at, endpoint) in of_network.iter().enumerate() {
                 // A node that has the last change in a network has the others, too. So a proxy reloads once.
                 let wait = if at + 1 == of_network.len() { self.wait } else { None };
                 let network = endpoint.network.to_string();
-                let answer =
-                    self.client.change_endpoint(&endpoint.id.to_string(), Some(&network), self.action, wait).await;
+                let answer = self
+                    .client
+                    .change_endpoint(&endpoint.id.to_string(), Some(&network), EndpointAction::Remove, wait)
+                    .await;
                 match answer {
                     Ok(answer) => {
                         self.outcome.out.push_str(&format!("{}\n", name(endpoint)));
                         self.outcome.failures.extend(unconfirmed(self.client, what, &answer.seen.unconfirmed).await);
-                        self.changed.extend(answer.endpoints);
                     }
                     Err(error) => self.outcome.record(error)?,
                 }
@@ -224,25 +224,14 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// A warning if an endpoint has the name of its service, and other endpoints of that service on this node lack the change.
+    /// A warning if an endpoint has the name of its service, and other endpoints of that service stay on this node.
     async fn rest_of_service(&self, service: &str, network: Option<&str>) -> Option<String> {
-        let (command, state) = match self.action {
-            EndpointAction::Disable => ("disable", "can still take traffic"),
-            EndpointAction::Enable => ("enable", "is still disabled"),
-            _ => ("rm", "is still registered"),
-        };
-        let lacks_change = |endpoint: &&Endpoint| match self.action {
-            EndpointAction::Disable => endpoint.state != EndpointState::Disabled,
-            EndpointAction::Enable => endpoint.state == EndpointState::Disabled,
-            _ => true,
-        };
-
         // The change itself has succeeded, also if this list fails.
         let endpoints = self.endpoints_of(service, network).await.ok()?;
-        let rest: Vec<_> = endpoints.iter().filter(lacks_change).map(name).collect();
+        let rest: Vec<_> = endpoints.iter().map(name).collect();
         (!rest.is_empty()).then(|| {
             format!(
-                "the service {service} {state} on this node, as {}; 'gossipctl endpoint {command} --service {service}' changes all its endpoints here",
+                "the service {service} is still registered on this node, as {}; 'gossipctl endpoint rm --service {service}' changes all its endpoints here",
                 rest.join(", ")
             )
         })

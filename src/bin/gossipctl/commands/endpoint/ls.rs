@@ -15,6 +15,7 @@ use crate::options::ListArgs;
 use crate::output::{Failure, Outcome, isolation_warning};
 use crate::record::network::{EndpointState, NetworkId, Protocol, PublishMode};
 use crate::record::{Availability, NodeId};
+use gossipd_core::reserved::NOTIFY_LABEL;
 
 /// Arguments of `endpoint ls`.
 #[derive(Debug, Args)]
@@ -67,9 +68,9 @@ impl std::str::FromStr for PublishedFilter {
 pub(crate) async fn run(socket: &Path, args: LsArgs) -> Result<Outcome, Failure> {
     let LsArgs { network, service, node, state, port, usable, near, list } = args;
     let client = Client::connect(socket).await?;
-    let filter = EndpointFilter { network, service, node, state, port, usable, near, last_resort: false };
+    let filter = EndpointFilter { network, service, node, state, port, usable, near, ..EndpointFilter::default() };
     let Endpoints { mut endpoints, isolated_ms, .. } = client.endpoints(&filter).await?;
-    endpoints.retain(|endpoint| !endpoint.is_bookkeeping());
+    endpoints.retain(|endpoint| endpoint.service.is_some() || !endpoint.labels.contains_key(NOTIFY_LABEL));
     let mut warnings: Vec<_> = isolated_ms.map(isolation_warning).into_iter().collect();
     if endpoints.is_empty() {
         warnings.extend(unattached_warning(&client.networks().await?.networks));

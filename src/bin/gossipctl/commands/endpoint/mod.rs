@@ -3,13 +3,12 @@
 mod add;
 mod change;
 mod command_check;
-mod disable;
-mod enable;
 mod inspect;
 mod ls;
 mod retire;
 mod services;
 mod set;
+mod switch;
 
 use std::path::Path;
 
@@ -30,9 +29,9 @@ pub(crate) enum EndpointCommand {
     /// Create or update endpoints of this node, with all details
     Set(set::SetArgs),
     /// Disable one or more endpoints of this node, and wait until they get no traffic
-    Disable(disable::DisableArgs),
+    Disable(switch::DisableArgs),
     /// Enable one or more endpoints of this node, and wait until they take traffic
-    Enable(enable::EnableArgs),
+    Enable(switch::EnableArgs),
     /// Remove one or more endpoints of this node
     #[command(visible_alias = "remove")]
     Rm(change::RmArgs),
@@ -47,8 +46,8 @@ pub(crate) async fn run(socket: &Path, command: EndpointCommand) -> Result<Outco
         EndpointCommand::Services(args) => services::run(socket, args).await,
         EndpointCommand::Add(args) => add::run(socket, args).await,
         EndpointCommand::Set(args) => set::run(socket, args).await,
-        EndpointCommand::Disable(args) => disable::run(socket, args).await,
-        EndpointCommand::Enable(args) => enable::run(socket, args).await,
+        EndpointCommand::Disable(args) => switch::disable(socket, args).await,
+        EndpointCommand::Enable(args) => switch::enable(socket, args).await,
         EndpointCommand::Rm(args) => change::remove(socket, args).await,
         EndpointCommand::Inspect(args) => inspect::run(socket, args).await,
     }

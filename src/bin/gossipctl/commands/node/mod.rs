@@ -1,8 +1,6 @@
 //! `gossipctl node`: shows nodes, and changes what operators decide about them.
 
-mod activate;
 mod availability;
-mod drain;
 mod inspect;
 mod rm;
 mod update;
@@ -25,7 +23,7 @@ pub(crate) enum NodeCommand {
     /// Update the availability, role or labels of one or more nodes
     Update(update::UpdateArgs),
     /// Drain one or more nodes, and wait until their traffic and their tasks have gone
-    Drain(drain::DrainArgs),
+    Drain(availability::DrainArgs),
     /// Pause one or more nodes: they keep their tasks and take no new ones
     Pause(update::NodesArgs),
     /// Activate one or more nodes, and wait until they and their registered services are back
@@ -47,9 +45,9 @@ pub(crate) async fn run(socket: &Path, command: NodeCommand) -> Result<Outcome, 
         NodeCommand::Ls(args) => members::run(socket, &args).await,
         NodeCommand::Inspect(args) => inspect::run(socket, &args).await,
         NodeCommand::Update(args) => update::run(socket, args).await,
-        NodeCommand::Drain(args) => drain::run(socket, args).await,
+        NodeCommand::Drain(args) => availability::drain(socket, args).await,
         NodeCommand::Pause(args) => update::pause(socket, args).await,
-        NodeCommand::Activate(args) => activate::run(socket, args).await,
+        NodeCommand::Activate(args) => availability::activate(socket, args).await,
         NodeCommand::Promote(args) => update::promote(socket, args).await,
         NodeCommand::Demote(args) => update::demote(socket, args).await,
         NodeCommand::Rm(args) => rm::run(socket, args).await,

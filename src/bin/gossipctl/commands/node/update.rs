@@ -41,15 +41,15 @@ Examples:
 pub(super) struct ReasonArgs {
     /// Reason, shown with the spec entry
     #[arg(long, value_name = "TEXT")]
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
 
     /// Time by which the scheduler should have carried it out: a duration from now, or RFC 3339
     #[arg(long, value_name = "TIME", value_parser = NonEmptyStringValueParser::new())]
-    deadline: Option<String>,
+    pub(super) deadline: Option<String>,
 }
 
 impl ReasonArgs {
-    pub(super) fn explain(&self, request: UpdateRequest) -> UpdateRequest {
+    fn explain(&self, request: UpdateRequest) -> UpdateRequest {
         UpdateRequest { reason: self.reason.clone(), deadline: self.deadline.clone(), ..request }
     }
 }
@@ -206,7 +206,7 @@ async fn update_nodes(
 }
 
 /// Names the registered services whose last endpoints are on these drained nodes. No scheduler moves them.
-pub(super) async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String> {
+async fn unserved_warning(client: &Client, drained: &[NodeId]) -> Option<String> {
     if drained.is_empty() {
         return None;
     }
