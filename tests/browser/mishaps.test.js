@@ -1,5 +1,7 @@
 // The live page when answers are late or lost, when several operators or tabs work at once, and when its own node fails.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer, request } from "node:http";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { launch } from "./browser.js";
@@ -24,7 +26,7 @@ function story(name, nodes, play) {
       const members = JSON.parse(await cluster.ctl("node1", "node", "ls", "--format", "json"));
       return Object.fromEntries(members.map(member => [member.hostname, member.availability]));
     };
-    await play({ ...cluster, openTab, availabilities });
+    await play({ ...cluster, context, openTab, availabilities });
     assert.deepEqual(faults, []);
   });
 }
@@ -80,10 +82,43 @@ async function drain(page, node) {
 
 const noticeOf = page => page.locator("#notice span").innerText();
 
+story("eight tabs whose requests wait for a connection do not blame the daemon", 1, async ({ context, url, ctl, openTab }) => {
+  // As on a busy machine, each answer takes a while.
+  let delayMs = 0;
+  let answers = 0;
+  const slow = createServer(async (asked, answer) => {
+    if (asked.url.startsWith("/v1/")) await sleep(delayMs);
+    const forwarded = request(new URL(asked.url, url), { method: asked.method, headers: asked.headers }, reply => {
+      answers += 1;
+      reply.pipe(answer.writeHead(reply.statusCode, reply.headers));
+    });
+    asked.pipe(forwarded).on("error", () => answer.destroy());
+    answer.on("close", () => forwarded.destroy());
+  }).listen(0, "127.0.0.1");
+  await once(slow, "listening");
+  context.after(() => slow.close().closeAllConnections());
+
+  const pages = [];
+  const blames = [];
+  while (pages.length < 8) {
+    const page = await openTab(Object.assign(new URL(url), { port: slow.address().port }).href);
+    await page.exposeFunction("blame", text => blames.push(text));
+    await page.evaluate(() => new MutationObserver(() => {
+      if (document.body.classList.contains("lost")) globalThis.blame(document.body.innerText);
+    }).observe(document.body, { subtree: true, childList: true, characterData: true }));
+    pages.push(page);
+  }
+  delayMs = 1500;
+  for (const enough = answers + 80; answers < enough && blames.length === 0;) await sleep(100);
+  await ctl("node1", "node", "update", "--availability", "pause", "node1");
+  assert.deepEqual(blames, []);
+  for (const page of pages) await page.locator("#nodes").getByText("1 paused").waitFor();
+});
+
 story("more tabs than a browser has connections all follow the cluster, and can drain", 3, async ({ ctl, act, openTab }) => {
   await addWeb(ctl, "node3");
   const pages = [];
-  while (pages.length < 7) pages.push(await openTab());
+  while (pages.length < 8) pages.push(await openTab());
   await drain(pages[0], "node2");
   assert.equal(await noticeOf(pages[0]), "node2 is now set to drain.");
 

@@ -1,7 +1,7 @@
 // The buttons of a node, and what they do.
 
 /** @import { Member } from "./types.js" */
-import { messageOf, now, request, statusOf } from "./api.js";
+import { json, messageOf, now, request, statusOf } from "./api.js";
 import { availabilitySetting } from "./changes.js";
 import { byId, h, plain, quote, render } from "./dom.js";
 import { inState, readModel } from "./model.js";
@@ -81,9 +81,9 @@ async function setAvailability(member, availability, reason) {
   // The node may have changed while the dialog was open.
   const before = cluster.members.get(member.id) ?? member;
   try {
-    const answer = await request(`/v1/members/${member.id}/update`, { method: "POST", body: JSON.stringify({ availability, reason: reason || undefined }) });
+    const answer = await request(`/v1/members/${member.id}/update`, { body: { availability, reason: reason || undefined } });
     /** @type {Member} */
-    const changed = (await answer.json()).member;
+    const changed = JSON.parse(answer).member;
     const canUndo = availability !== "active" && isOfManager();
     say(`${nameOf(member)} is now set to ${availability}.`, canUndo ? () => undo(before, changed) : null);
   } catch (error) {
@@ -102,7 +102,7 @@ async function setAvailability(member, availability, reason) {
 async function undo(before, changed) {
   try {
     /** @type {Member[]} */
-    const members = (await (await request("/v1/members")).json()).members;
+    const members = (await json("/v1/members")).members;
     const setting = availabilitySetting(members.find(({ id }) => id === changed.id) ?? null);
     if (!setting) return say(`Nothing was undone: ${nameOf(changed)} is no longer listed.`);
     if (setting.version_string !== availabilitySetting(changed)?.version_string) {
@@ -137,7 +137,7 @@ function askToDrain(member) {
 async function control(name, action) {
   if (action === "kill" || action === "pause") clicks.set(name, { at: now(), word: action === "kill" ? "kill" : "freeze" });
   try {
-    await request(`/dev/${name}/${action}`, { method: "POST" });
+    await request(`/dev/${name}/${action}`, { body: {} });
   } catch (error) {
     say(`${name}: ${messageOf(error)}`);
   }

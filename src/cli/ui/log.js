@@ -2,11 +2,10 @@
 
 /** @import { Entry, Line } from "./types.js" */
 import { fitSpan } from "./address.js";
-import { askedNode, messageOf, now, request } from "./api.js";
+import { LONG_ANSWER_MS_MAX, askedNode, messageOf, now, request } from "./api.js";
 import { stepsOf } from "./changes.js";
 
 const HISTORY = "/v1/history?since=24h";
-const HISTORY_WAIT_MS = 60_000;
 // The history holds back the changes of a flapping object for a minute.
 const HELD_BACK_MS = 70_000;
 // Changes of the stream that are kept, at most. Without a history, the older half is forgotten then.
@@ -87,10 +86,10 @@ function rebuild() {
 export async function reload() {
   const asked = now();
   const recorder = askedNode();
-  const options = { signal: AbortSignal.timeout(HISTORY_WAIT_MS) };
+  const options = { signal: AbortSignal.timeout(LONG_ANSWER_MS_MAX) };
   try {
     const answer = await request(`${HISTORY}&initial=true`, options);
-    const lines = (await answer.text()).split("\n").filter(Boolean).map(line => JSON.parse(line));
+    const lines = answer.split("\n").filter(Boolean).map(line => JSON.parse(line));
     recorded = lines.map(line => Object.assign(line, { at: Date.parse(line.time) || -Infinity }));
     if (!recorded.some(isUnwritten)) live = live.filter(({ expires }) => expires > asked);
     log.recorder = recorder;

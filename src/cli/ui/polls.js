@@ -1,7 +1,7 @@
 // What the event stream leaves out, and the page asks for again and again.
 
 /** @import { Finding, Member, ServicesStatus } from "./types.js" */
-import { isDev, now, request } from "./api.js";
+import { isDev, json, now } from "./api.js";
 import { redrawSoon } from "./frames.js";
 import { reload } from "./log.js";
 import { cluster } from "./stream.js";
@@ -72,9 +72,6 @@ function repeat(task, interval, pauseMsMax) {
     if (timer) schedule();
   };
 }
-
-/** @param {string} path */
-const json = async path => (await request(path)).json();
 
 async function pollFindings() {
   polled.findings = (await json("/v1/status")).findings;

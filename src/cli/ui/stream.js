@@ -4,7 +4,7 @@
 // keeps its stream open. The others resume theirs once a second, and close it when they have caught up.
 
 /** @import { Attachment, Conflict, Endpoint, Line, Member } from "./types.js" */
-import { Refusal, SILENCE_MS, askOnly, now, request, statusOf } from "./api.js";
+import { Refusal, SILENCE_MS, askOnly, linesOf, now, statusOf } from "./api.js";
 
 const WATCH = "/v1/watch?topics=members,networks,endpoints,conflicts&heartbeat=2s";
 const RETRY_MS = 300;
@@ -31,15 +31,6 @@ const KEYS = {
   endpoints: endpointKey,
   conflicts: conflict => `${conflict.network}/${conflict.address}`,
 };
-
-/**
- * Whether a line is about an endpoint in which gossipd only keeps a record of maintenance. `gossipctl` leaves them out, too.
- * @param {Line} line
- */
-function isBookkeeping(line) {
-  const labels = line.topic === "endpoints" && (line.value ?? line.new ?? line.old).labels;
-  return labels && ("gossipd.maintenance" in labels || "gossipd.turn" in labels);
-}
 
 const emptyLists = () => ({
   /** @type {Map<string, Member>} */
@@ -83,21 +74,13 @@ export async function follow(listener) {
   claimStream();
 
   for (;;) {
-    const abort = new AbortController();
-    let timer = 0;
     let hasCaughtUp = false;
-    const heard = () => {
-      clearTimeout(timer);
-      timer = window.setTimeout(() => abort.abort(new Refusal(504, `nothing heard for ${SILENCE_MS / 1000} s`)), SILENCE_MS);
-    };
     try {
-      heard();
-      const options = { signal: abort.signal };
       // Any daemon can send a snapshot.
-      const answer = await (cluster.revision ? request(`${WATCH}&since=${cluster.revision}`, options) : request(WATCH, options, ""));
+      const [path, options] = cluster.revision ? [`${WATCH}&since=${cluster.revision}`, {}] : [WATCH, { node: "" }];
       const apply = lineReader(listener);
-      for await (const lines of linesOf(answer)) {
-        heard();
+      // A stream that ends is no loss yet: mostly the daemon, or another one, answers again at once.
+      for await (const lines of linesOf(path, options, SILENCE_MS)) {
         lines.forEach(apply);
         if (cluster.isLive) cluster.heardAt = now();
         listener.changed();
@@ -109,31 +92,8 @@ export async function follow(listener) {
       if (statusOf(error) === 410) cluster.revision = 0;
       else Object.assign(cluster, { isLive: false, loss: error });
       listener.changed();
-    } finally {
-      clearTimeout(timer);
-      // Otherwise the browser keeps the connection.
-      abort.abort();
     }
     await new Promise(done => setTimeout(done, hasCaughtUp && !keepsStream ? CATCH_UP_MS : RETRY_MS));
-  }
-}
-
-/**
- * @param {Response} answer
- * @returns {AsyncGenerator<Line[]>}
- */
-async function* linesOf(answer) {
-  const reader = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
-  for (;;) {
-    // A stream that breaks is no loss yet: mostly the daemon, or another one, answers again at once.
-    const part = await reader?.read().catch(error => {
-      if (error instanceof Refusal) throw error;
-    });
-    if (!part || part.done) return;
-    const lines = (rest + part.value).split("\n");
-    rest = lines.pop() ?? "";
-    yield lines.filter(Boolean).map(line => JSON.parse(line));
   }
 }
 
@@ -150,7 +110,7 @@ function lineReader(listener) {
   const lists = { members, networks, endpoints, conflicts };
   let node = "";
   return line => {
-    const key = !isBookkeeping(line) && KEYS[line.topic];
+    const key = KEYS[line.topic];
     if (line.type === "hello") {
       if (isResumed && line.node !== cluster.node) throw new Refusal(410, "another daemon answers");
       node = line.node;

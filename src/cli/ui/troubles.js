@@ -4,7 +4,7 @@
 /** @import { Model, Service } from "./model.js" */
 /** @import { Entry, Finding, ServiceRow } from "./types.js" */
 import { href } from "./address.js";
-import { isDev, messageOf, statusOf } from "./api.js";
+import { isDev, messageOf, serverName, statusOf } from "./api.js";
 import { FAILURE_LABEL } from "./changes.js";
 import { h, quote } from "./dom.js";
 import { reason, sentence } from "./events.js";
@@ -50,7 +50,7 @@ function ofConnection() {
   const lost = (what, remedy) => [{ key: "lost", severity: "problem", title: () => [what], detail, remedy, since: NaN }];
 
   if (status === undefined) return lost(`This page has failed (${message}).`, "reload it");
-  if (status === 0) return lost(`'${isDev ? "gossipd dev" : "gossipctl ui"}' does not answer.`, "start it again, and open the address that it prints");
+  if (status === 0) return lost(`${serverName} does not answer.`, "start it again, and open the address that it prints");
   // The daemon's own finding says why: its node is in no cluster.
   if (status === 409) return lost("The lists below get no changes.");
   if (status < 500) return lost(`This page gets no changes: ${message}.`);
