@@ -5,7 +5,7 @@ import { createServer, request } from "node:http";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { launch } from "./browser.js";
-import { WIDE, open, startCluster } from "./live.js";
+import { PHONE, WIDE, open, screenshots, startCluster } from "./live.js";
 
 const browser = await launch();
 after(() => browser.close());
@@ -81,6 +81,140 @@ async function drain(page, node) {
 }
 
 const noticeOf = page => page.locator("#notice span").innerText();
+const button = (page, name) => page.getByRole("button", { name, exact: true });
+const told = (page, text) => page.locator("#notice").getByText(text).first().waitFor();
+
+// Only node2 serves web, so its drain has to wait for node3.
+async function makeLastServer(ctl) {
+  for (const node of ["node2", "node3"]) await addWeb(ctl, node);
+  await ctl("node3", "endpoint", "disable", "--service", "web");
+}
+const TURN = "a turn: web first needs a usable endpoint on node3 (disabled)";
+
+story("a drain waits for its turn, says for what, and can be undone to the state of that time", 3, async ({ ctl, openTab, availabilities }) => {
+  await makeLastServer(ctl);
+  await ctl("node2", "endpoint", "add", "mail", "--port", "25", "--wait");
+  const page = await openTab();
+  await button(page, "Drain node2").click();
+  await page.getByRole("dialog").getByText(TURN).waitFor();
+  assert.match(await page.getByRole("dialog").innerText(), /no usable endpoint during the drain: mail/);
+  await screenshots(page, "drain-dialog");
+  await button(page, "Drain").click();
+  await told(page, TURN);
+  await screenshots(page, "drain-waits");
+  assert.equal((await availabilities()).node2, "active");
+
+  // Other clicks do not hide the drain.
+  await button(page, "Pause node1").click();
+  await told(page, "node1 is now set to pause.");
+  await button(page, "Close").click();
+  await told(page, TURN);
+  await ctl("node1", "node", "update", "--availability", "pause", "node2");
+
+  await ctl("node3", "endpoint", "enable", "--service", "web");
+  await told(page, "Its traffic and its tasks have moved.");
+  assert.equal((await availabilities()).node2, "drain");
+  await button(page, "Undo").click();
+  await told(page, "node2 is now set to pause.");
+});
+
+story("a drain that is cancelled, or whose tab is closed, does not happen later", 3, async ({ ctl, openTab, availabilities }) => {
+  await makeLastServer(ctl);
+  const pages = [await openTab(), await openTab()];
+  for (const page of pages) {
+    await drain(page, "node2");
+    await told(page, TURN);
+  }
+  await pages[1].close();
+  await button(pages[0], "Cancel").click();
+  await told(pages[0], "The drain of node2 is cancelled.");
+
+  // A drain that still waited would take its turn now.
+  await ctl("node3", "endpoint", "enable", "--service", "web");
+  for (let round = 0; round < 2; round += 1) await pages[0].waitForResponse("**/v1/members");
+  assert.equal((await availabilities()).node2, "active");
+});
+
+story("forcing a drain is a second step, which no repeated Enter confirms", 3, async ({ ctl, openTab, availabilities }) => {
+  await makeLastServer(ctl);
+  const page = await openTab();
+  const forced = [];
+  page.on("request", request => request.postData()?.includes('"force":true') && forced.push(request.url()));
+  await drain(page, "node2");
+  await button(page, "Force…").focus();
+  const confirm = button(page, "Force the drain");
+  for (let round = 0; round < 2; round += 1) {
+    await page.keyboard.press("Enter");
+    await confirm.click({ trial: true });
+    await page.keyboard.press("Enter");
+    await confirm.waitFor({ state: "hidden" });
+  }
+  assert.deepEqual(forced, []);
+  assert.equal((await availabilities()).node2, "active");
+
+  await page.setViewportSize(PHONE);
+  await button(page, "Force…").click();
+  await page.getByRole("dialog").getByText(/no usable endpoint during the drain: web/).waitFor();
+  await screenshots(page, "drain-force-narrow");
+  await confirm.click();
+  await told(page, "node2 is now set to drain.");
+  await told(page, /no usable endpoint during the drain: web/);
+  assert.equal((await availabilities()).node2, "drain");
+});
+
+story("the daemon's warnings come before a drain can be confirmed, also by an Enter that is held down", 3, async ({ ctl, openTab, availabilities }) => {
+  await ctl("node2", "endpoint", "add", "pg", "--port", "5432", "--tag", "primary", "--wait");
+  await ctl("node3", "endpoint", "add", "pg", "--port", "5432", "--wait");
+  const page = await openTab();
+  const asked = Promise.withResolvers();
+  await page.route("**/v1/maintenance", asked.resolve, { times: 1 });
+  await button(page, "Drain node2").focus();
+  await page.keyboard.down("Enter");
+  assert.ok(await button(page, "Drain").isDisabled());
+  await (await asked.promise).continue();
+  await page.getByRole("dialog").getByText("primary.pg").waitFor();
+  await page.keyboard.down("Enter");
+  assert.ok(await page.getByRole("dialog").isVisible());
+  assert.equal((await availabilities()).node2, "active");
+});
+
+story("the server of the page forwards no other maintenance, and no drain around the turn", 1, async ({ url, availabilities }) => {
+  const headers = { Authorization: `Bearer ${new URL(url).searchParams.get("token")}`, "Content-Type": "application/json" };
+  for (const [path, body] of [["/v1/members/node1/update", { availability: "drain" }], ["/v1/maintenance", { action: "disable", all: true }]]) {
+    assert.equal((await fetch(new URL(path, url), { method: "POST", headers, body: JSON.stringify(body) })).status, 403, path);
+  }
+  assert.equal((await availabilities()).node1, "active");
+});
+
+story("an Undo that restores a drain takes the turn", 3, async ({ ctl, openTab, availabilities }) => {
+  for (const node of ["node2", "node3"]) await addWeb(ctl, node);
+  const page = await openTab();
+  const asked = Promise.withResolvers();
+  await page.route("**/update", asked.resolve, { times: 1 });
+  await button(page, "Pause node2").click();
+  await ctl("node1", "node", "drain", "--reason", "new disk", "node2");
+  await page.locator("#nodes").getByText("1 drained").waitFor();
+  await (await asked.promise).continue();
+  await told(page, "node2 is now set to pause.");
+  await ctl("node3", "endpoint", "disable", "--service", "web");
+
+  await button(page, "Undo").click();
+  await page.getByRole("dialog").getByText(TURN).waitFor();
+  assert.equal(await page.getByLabel("Reason").inputValue(), "new disk");
+  assert.equal((await availabilities()).node2, "pause");
+});
+
+story("drains that wait in eight tabs leave the browser connections for the page", 3, async ({ ctl, openTab }) => {
+  await makeLastServer(ctl);
+  const pages = [];
+  while (pages.length < 8) {
+    const page = await openTab();
+    await drain(page, "node2");
+    await told(page, pages.push(page) <= 3 ? TURN : "this browser already follows 3 drains");
+  }
+  await ctl("node1", "node", "update", "--availability", "pause", "node1");
+  for (const page of pages) await page.locator("#nodes").getByText("1 paused").waitFor();
+});
 
 story("eight tabs whose requests wait for a connection do not blame the daemon", 1, async ({ context, url, ctl, openTab }) => {
   // As on a busy machine, each answer takes a while.
@@ -120,6 +254,7 @@ story("more tabs than a browser has connections all follow the cluster, and can 
   const pages = [];
   while (pages.length < 8) pages.push(await openTab());
   await drain(pages[0], "node2");
+  await button(pages[0], "Undo").waitFor();
   assert.equal(await noticeOf(pages[0]), "node2 is now set to drain.");
 
   await act("node3", "kill");
@@ -233,18 +368,31 @@ story("Undo applies only to its own change", 2, async ({ ctl, openTab, availabil
 
 story("a drain without an answer has an unknown result, and a refused one has none", 2, async ({ act, openTab }) => {
   const page = await openTab();
-  await page.route("**/update", route => route.continue({ postData: JSON.stringify({ availability: "nonsense" }) }), { times: 1 });
-  await drain(page, "node2");
-  const refusal = await noticeOf(page);
-  await page.getByRole("button", { name: "Close" }).click();
+  const outcomeOf = async mishap => {
+    await button(page, "Drain node2").click();
+    await button(page, "Drain").click({ trial: true });
+    await mishap();
+    await button(page, "Drain").click();
+    await button(page, "Close").waitFor();
+    const notice = await noticeOf(page);
+    await button(page, "Close").click();
+    return notice;
+  };
+  const misname = route => route.continue({ postData: route.request().postData().replace(/"nodes":\[.*?\]/, '"nodes":["nonsense"]') });
+  assert.match(await outcomeOf(() => page.route("**/v1/maintenance", misname)), /^node2 was not set to drain: .*nonsense/);
+  await page.unrouteAll();
 
+  assert.match(await outcomeOf(() => act("node1", "pause")), /^The result is not known/);
+  await act("node1", "resume");
+
+  await page.getByText("sees no problem").waitFor();
+  await button(page, "Pause node1").click({ trial: true });
   await act("node1", "pause");
-  await drain(page, "node2");
+  await button(page, "Pause node1").click();
   const silence = await noticeOf(page);
   await act("node1", "resume");
   assert.match(silence, /^The result is not known/);
-  assert.match(refusal, /^node2 was not set to drain: /);
-  await page.locator("#events").getByText("node2 is drained").waitFor();
+  await page.locator("#events").getByText("node1 is paused").waitFor();
 });
 
 story("a service that is down comes before a later problem of the cluster", 4, async ({ ctl, act, openTab, urlOf }) => {

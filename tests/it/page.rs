@@ -52,9 +52,11 @@ impl Drop for Page {
     }
 }
 
-/// JavaScript: the button with this accessible name.
+/// JavaScript: the button with this accessible name, if it can be clicked.
 fn button(name: &str) -> String {
-    format!("[...document.querySelectorAll('button')].find(one => (one.ariaLabel ?? one.textContent) === '{name}')")
+    format!(
+        "[...document.querySelectorAll('button')].find(one => one.offsetHeight && !one.disabled && (one.ariaLabel ?? one.textContent) === '{name}')"
+    )
 }
 
 fn availability(observer: &Node, node: &Node) -> (String, Option<String>) {
@@ -138,7 +140,7 @@ fn page_names_a_service_that_is_drained_gone_or_on_a_node_that_is_down() {
     page.browser.wait_until("document.querySelector('.spans [aria-current]').innerText !== '24 h'");
 
     page.click("Drain d");
-    assert_eq!(page.browser.eval("$('drain-services').innerText"), "No usable endpoint is left for: mail");
+    page.browser.wait_until("$('drain-preview').innerText.includes('no usable endpoint during the drain: mail;')");
     page.click("Drain");
     shows(&mut page, "Service mail is drained[^]*because of the drain of d");
 
@@ -191,8 +193,8 @@ fn page_drains_with_a_reason_and_undoes_it() {
     page.click("Drain node2");
     assert_eq!(page.browser.eval("$('drain-undo').innerText"), "Only a manager can undo this.");
     page.click("Drain");
-    page.browser
-        .wait_until("$('notice').innerText.trim().replace(/\\s+/g, ' ') === 'node2 is now set to drain. Close'");
+    let told = "node2 is now set to drain. Its traffic and its tasks have moved. Close";
+    page.browser.wait_until(&format!("$('notice').innerText.trim().replace(/\\s+/g, ' ') === '{told}'"));
     page.browser.wait_until(&format!("{buttons} === ''"));
     assert_eq!(nodes[1].ctl(&["leave"]).code, 0);
     page.browser.wait_until("/Problem\\s+The lists below get no changes.\\s+This page shows .*\\s+Warning\\s+this node is in no cluster\\n/i.test($('troubles').innerText)");

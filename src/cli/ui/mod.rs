@@ -6,8 +6,8 @@
 //! - the token from the printed address, in the query of the page, in the paths of its files, and as `Authorization: Bearer` elsewhere;
 //! - this address or loopback in the `Host` header: a foreign name that resolves to this address (DNS rebinding) is refused.
 //!
-//! The proxy forwards only the requests that the page makes ([`is_allowed`]). The daemon applies its own rules to them,
-//! as to any request of the user who runs the program.
+//! The proxy forwards only the requests that the page makes ([`is_allowed`], [`is_change_of_page`]). The daemon applies its own rules
+//! to them, as to any request of the user who runs the program. If the browser hangs up, so does the proxy, which cancels a waiting drain.
 //!
 //! To see a change of the page, run `tests/browser/night.test.js`, which leaves screenshots.
 
@@ -64,6 +64,7 @@ const BODY_BYTES_MAX: usize = 4_096;
 const CONNECTIONS_MAX: usize = 64;
 /// Names the node of `gossipd dev` that has to answer. Without it, a page would mix the views and histories of several nodes.
 const NODE_HEADER: &str = "gossipd-node";
+const MAINTENANCE_PATH: &str = "/v1/maintenance";
 
 type Body = Either<Full<Bytes>, Incoming>;
 
@@ -192,13 +193,16 @@ impl Ui {
         // Also for `GET`, which has none.
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map(|body| body.to_bytes());
         let body = body.map_err(|error| text(StatusCode::BAD_REQUEST, &error.to_string()))?;
-        if head.method == Method::POST && !changes_availability(&body) {
-            return Err(text(StatusCode::FORBIDDEN, "the page changes the availability of nodes only"));
+        if head.method == Method::POST && !is_change_of_page(&path, &body) {
+            return Err(text(
+                StatusCode::FORBIDDEN,
+                "the page only pauses and activates nodes, and drains them in turn",
+            ));
         }
         let socket = self.socket_of(head.headers.get(NODE_HEADER)).await;
         let socket = socket.ok_or_else(|| text(StatusCode::GONE, "the node of this page does not run"))?;
         let request = Request::from_parts(head, Full::new(body));
-        Self::forward(&socket, request).await.map_err(|error| text(StatusCode::BAD_GATEWAY, &error))
+        Self::forward(&socket, request).await.map_err(|error| text(StatusCode::BAD_GATEWAY, in_words(&error)))
     }
 
     /// The socket for a request with this [`NODE_HEADER`]. `None`: that node does not run.
@@ -268,10 +272,10 @@ impl Ui {
     }
 
     /// Forwards a request to the daemon, and its answer to the browser.
-    async fn forward(socket: &Path, request: Request<Full<Bytes>>) -> Result<Response<Body>, String> {
-        let stream = UnixStream::connect(socket).await.map_err(|error| format!("no daemon answers: {error}"))?;
+    async fn forward(socket: &Path, request: Request<Full<Bytes>>) -> io::Result<Response<Body>> {
+        let stream = UnixStream::connect(socket).await?;
         let (mut sender, connection) =
-            client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+            client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         // Ends with the answer, or when the browser hangs up.
         tokio::spawn(connection);
         let (head, body) = request.into_parts();
@@ -280,9 +284,18 @@ impl Ui {
         if let Some(kind) = head.headers.get(CONTENT_TYPE) {
             forwarded = forwarded.header(CONTENT_TYPE, kind);
         }
-        let forwarded = forwarded.body(body).map_err(|error| error.to_string())?;
-        let answer = sender.send_request(forwarded).await.map_err(|error| error.to_string())?;
+        let forwarded = forwarded.body(body).map_err(io::Error::other)?;
+        let answer = sender.send_request(forwarded).await.map_err(io::Error::other)?;
         Ok(answer.map(Either::Right))
+    }
+}
+
+/// Why the daemon has not answered, for the reader of the page.
+fn in_words(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => "gossipd is not running",
+        io::ErrorKind::PermissionDenied => "this user may not open the socket of gossipd",
+        _ => "the connection to gossipd is broken",
     }
 }
 
@@ -301,17 +314,21 @@ fn is_allowed(method: &Method, path: &str) -> bool {
         }
         Method::POST => {
             let node = path.strip_prefix("/v1/members/").and_then(|path| path.strip_suffix("/update"));
-            node.is_some_and(|node| !node.contains('/'))
+            path == MAINTENANCE_PATH || node.is_some_and(|node| !node.contains('/'))
         }
         _ => false,
     }
 }
 
-/// Whether the body of an update has no other fields than the availability and the reason for it.
-fn changes_availability(body: &[u8]) -> bool {
-    let fields: Option<BTreeMap<String, serde_json::Value>> = serde_json::from_slice(body).ok();
-    let is_known = |field: &String| field == "availability" || field == "reason";
-    fields.is_some_and(|fields| fields.contains_key("availability") && fields.keys().all(is_known))
+/// Whether the page posts this body to this path. An update takes no turn, so it must not drain.
+fn is_change_of_page(path: &str, body: &[u8]) -> bool {
+    let (verb, words, others): (_, &[_], &[_]) = match path {
+        MAINTENANCE_PATH => ("action", &["drain"], &["nodes", "reason", "force", "dry_run"]),
+        _ => ("availability", &["active", "pause"], &["reason"]),
+    };
+    let Ok(mut fields) = serde_json::from_slice::<BTreeMap<String, serde_json::Value>>(body) else { return false };
+    let is_known_word = fields.remove(verb).is_some_and(|given| words.iter().any(|word| given == *word));
+    is_known_word && fields.keys().all(|field| others.contains(&field.as_str()))
 }
 
 fn text(status: StatusCode, text: &str) -> Response<Body> {
@@ -357,21 +374,29 @@ mod tests {
             (Method::GET, "/v1/members", true),
             (Method::GET, "/v1/join-tokens/worker", false),
             (Method::POST, "/v1/members/swarm2/update", true),
+            (Method::POST, "/v1/maintenance", true),
             (Method::POST, "/v1/members/a/remove", false),
             (Method::POST, "/v1/members/a/b/update", false),
             (Method::DELETE, "/v1/members", false),
         ] {
             assert_eq!(is_allowed(&method, path), expected, "{method} {path}");
         }
-        for (body, expected) in [
-            (r#"{"availability":"drain"}"#, true),
-            (r#"{"availability":"drain","reason":"new disk"}"#, true),
-            (r#"{"reason":"new disk"}"#, false),
-            (r#"{"role":"manager"}"#, false),
-            (r#"{"availability":"drain","role":"manager"}"#, false),
-            ("", false),
+        let update = "/v1/members/a/update";
+        for (path, body, expected) in [
+            (update, r#"{"availability":"active"}"#, true),
+            (update, r#"{"availability":"pause","reason":"new disk"}"#, true),
+            (update, r#"{"availability":"drain"}"#, false),
+            (update, r#"{"reason":"new disk"}"#, false),
+            (update, r#"{"role":"manager"}"#, false),
+            (update, r#"{"availability":"pause","role":"manager"}"#, false),
+            (update, "", false),
+            (MAINTENANCE_PATH, r#"{"action":"drain","nodes":["a"],"reason":"new disk","force":true}"#, true),
+            (MAINTENANCE_PATH, r#"{"action":"drain","nodes":["a"],"dry_run":true}"#, true),
+            (MAINTENANCE_PATH, r#"{"action":"drain","nodes":["a"],"deadline":"1s"}"#, false),
+            (MAINTENANCE_PATH, r#"{"action":"activate","nodes":["a"]}"#, false),
+            (MAINTENANCE_PATH, r#"{"action":"disable","all":true}"#, false),
         ] {
-            assert_eq!(changes_availability(body.as_bytes()), expected, "{body}");
+            assert_eq!(is_change_of_page(path, body.as_bytes()), expected, "{path} {body}");
         }
     }
 }

@@ -153,6 +153,14 @@
  */
 
 /**
+ * @typedef {object} MaintenanceLine A line of the answer to a drain. Its type says which fields it has.
+ * @property {string} type
+ * @property {string} what
+ * @property {string[]} warnings
+ * @property {{ detail: string }[]} problems
+ */
+
+/**
  * @typedef {object} Entry An entry of the history, with the fields that `log.js` adds.
  * @property {string} kind
  * @property {string} id
