@@ -41,7 +41,8 @@ export async function startCluster(context, nodes) {
   const { folder, serve, ui } = workplace(context);
   const dev = await serve("gossipd", ["dev", "--nodes", `${nodes}`, "--port", "0"], "Ctrl-C");
   const home = join(folder, `gossipd-dev-${dev.pid}`);
-  const ctl = (node, ...words) => gossipctl(join(home, `${node}.sock`), ...words);
+  const socketOf = node => join(home, `${node}.sock`);
+  const ctl = (node, ...words) => gossipctl(socketOf(node), ...words);
   const headers = { Authorization: `Bearer ${new URL(dev.url).searchParams.get("token")}` };
   const act = async (node, action) => assert.equal((await fetch(new URL(`/dev/${node}/${action}`, dev.url), { method: "POST", headers })).status, 200);
 
@@ -68,8 +69,8 @@ export async function startCluster(context, nodes) {
     };
   }
 
-  const urlOf = node => ui(join(home, `${node}.sock`));
-  return { ctl, act, recorded, addService, history: join(home, "node1/history"), devUrl: dev.url, urlOf, url: await urlOf("node1") };
+  const urlOf = node => ui(socketOf(node));
+  return { socketOf, ctl, act, recorded, addService, history: join(home, "node1/history"), devUrl: dev.url, urlOf, url: await urlOf("node1") };
 }
 
 // `faults` gets the errors of the page's scripts, and its requests to other hosts.

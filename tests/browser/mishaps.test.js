@@ -249,6 +249,79 @@ story("eight tabs whose requests wait for a connection do not blame the daemon",
   for (const page of pages) await page.locator("#nodes").getByText("1 paused").waitFor();
 });
 
+// The page must have a trouble and one event for this name, and both must begin with the last entry of the history that `isCause`.
+async function assertOutage(page, ctl, name, isCause) {
+  const event = page.locator("#events li", { hasText: `${name} has no usable endpoint` });
+  const trouble = page.locator("#troubles li", { has: page.locator("h3", { hasText: name }) });
+  await event.first().waitFor();
+  assert.equal(await page.locator("#troubles-title .good").count(), 0);
+  const history = (await ctl("node1", "history", "--format", "ndjson")).trim().split("\n").map(line => JSON.parse(line));
+  const start = Date.parse(history.findLast(isCause).time);
+  for (const time of [event.locator(".when time"), trouble.locator(".since time")]) {
+    assert.ok(Math.abs(Date.parse(await time.getAttribute("datetime")) - start) < 100, name);
+  }
+}
+
+story("a service that is disabled or drained has no green headline, and an event", 2, async ({ ctl, recorded, openTab }) => {
+  await recorded("history", "begins");
+  await addWeb(ctl, "node2");
+  const page = await openTab();
+  await page.getByText("sees no problem").waitFor();
+  await ctl("node2", "endpoint", "disable", "--service", "web");
+  await recorded("service web", "no usable endpoint");
+  await assertOutage(page, ctl, "web", entry => entry.state === "disabled" && entry.name === "web");
+  await ctl("node2", "endpoint", "rm", "web");
+  await page.getByText("sees no problem").waitFor();
+
+  await ctl("node2", "endpoint", "add", "mail", "--port", "25", "--wait");
+  await ctl("node1", "node", "drain", "node2");
+  await recorded("service mail", "no usable endpoint");
+  await assertOutage(page, ctl, "mail", entry => entry.state === "drain");
+});
+
+story("a service whose check has never passed has no green headline, and an event", 1, async ({ ctl, recorded, addService, openTab }) => {
+  await recorded("history", "begins");
+  const page = await openTab();
+  await addService("node1", "web", "--port", "80");
+  await ctl("node1", "endpoint", "add", "shop", "--port", "80", "--check", `${new URL(page.url()).origin}/health`);
+  await recorded("endpoint shop, node1", "unhealthy");
+  await assertOutage(page, ctl, "shop", entry => entry.name === "shop");
+});
+
+story("a service without an address has no green headline, nor has an exempt one that is disabled", 1, async ({ ctl, socketOf, openTab }) => {
+  const page = await openTab();
+  await ctl("node1", "endpoint", "add", "lab", "--port", "80", "--label", "gossipd.monitor=false");
+  await ctl("node1", "endpoint", "disable", "--service", "lab");
+  await page.locator("#troubles-title").getByText("An exempt service has no usable endpoint").waitFor();
+
+  await ctl("node1", "network", "attach", "backend");
+  const write = request({ socketPath: socketOf("node1"), method: "POST", path: "/v1/networks/backend/endpoints" });
+  const [answer] = await once(write.end(JSON.stringify({ set: [{ service: { name: "ldap" }, task: "ldap", state: "enabled" }] })), "response");
+  assert.equal(answer.resume().statusCode, 200);
+  await page.locator("#troubles .warn").getByText("no address on node1").waitFor();
+});
+
+story("a tag that is drained or fails has no green headline, and an event from its start", 3, async ({ ctl, recorded, addService, openTab }) => {
+  await recorded("history", "begins");
+  const setStatusOfPrimary = await addService("node2", "pg", "--port", "5432", "--tag", "primary");
+  await addService("node3", "pg", "--port", "5432", "--tag", "replica");
+  const page = await openTab();
+  await page.getByText("sees no problem").waitFor();
+  await ctl("node1", "node", "drain", "node3");
+  await page.locator("#events").getByText("node3 is drained").waitFor();
+  await assertOutage(page, ctl, "replica.pg", entry => entry.state === "drain");
+  await screenshots(page, "tag-drained");
+  await ctl("node1", "node", "activate", "node3");
+  await page.getByText("sees no problem").waitFor();
+  await page.locator("#events li", { hasText: "replica.pg has no usable endpoint" }).getByText("lasted").waitFor();
+
+  await setStatusOfPrimary(503);
+  await assertOutage(page, ctl, "primary.pg", entry => entry.state === "unhealthy");
+  await page.locator("#troubles").getByText("primary.pg is down").waitFor();
+  await page.reload();
+  await assertOutage(page, ctl, "primary.pg", entry => entry.state === "unhealthy");
+});
+
 story("more tabs than a browser has connections all follow the cluster, and can drain", 3, async ({ ctl, act, openTab }) => {
   await addWeb(ctl, "node3");
   const pages = [];

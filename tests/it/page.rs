@@ -142,7 +142,7 @@ fn page_names_a_service_that_is_drained_gone_or_on_a_node_that_is_down() {
     page.click("Drain d");
     page.browser.wait_until("$('drain-preview').innerText.includes('no usable endpoint during the drain: mail;')");
     page.click("Drain");
-    shows(&mut page, "Service mail is drained[^]*because of the drain of d");
+    shows(&mut page, r"Warning\s+Service mail has no usable endpoint[^]*drained on d");
 
     assert_eq!(nodes[1].post("/v1/endpoints/queue/remove", "").status, 200);
     shows(&mut page, "Warning\\s+Service queue is gone[^]*its last endpoint has ended on b");

@@ -57,7 +57,7 @@ const NO_LINKS = { link: (_, name, text = name) => quote(text), nodeLink: (id, n
  */
 function subject(entry, { link, nodeLink }) {
   const { kind, id, what, name, node, services: [service] = [] } = entry;
-  if (kind === "service") return [link("service", service)];
+  if (kind === "service") return [link("service", service, name)];
   if (kind === "gap") return [`Gap on ${id === PAGE_GAP ? what : log.recorder || hostname(cluster.node)}`];
   if (!node) return [quote(capitalised(what))];
   const owner = nodeLink(nodeIdOf(entry), node);
@@ -81,7 +81,7 @@ export function sentence(entries, links = LINKS) {
   const isPlain = ["node", "endpoint", "service"].includes(kind);
   const predicate = isStart(entry) ? "is starting" : PREDICATES[`${kind} ${state}`] ?? (isPlain ? `is ${state}` : "");
   const agreed = entries.length > 1 ? predicate.replace(/^is/, "are").replace(/^has/, "have") : predicate;
-  const noun = kind === "service" && (entries.length > 1 ? "Services " : "Service ");
+  const noun = kind === "service" && entries.every(({ name }) => !name) && (entries.length > 1 ? "Services " : "Service ");
   return [noun, ...listOf(entries, entry => subject(entry, links)), ...agreed ? [` ${agreed}`] : [": ", quote(state)]];
 }
 

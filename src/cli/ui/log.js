@@ -8,6 +8,8 @@ import { stepsOf } from "./changes.js";
 const HISTORY = "/v1/history?since=24h";
 // The history holds back the changes of a flapping object for a minute.
 const HELD_BACK_MS = 70_000;
+// The page and the history can take the time of one outage from different changes.
+const SAME_OUTAGE_MS = 2000;
 // Changes of the stream that are kept, at most. Without a history, the older half is forgotten then.
 const LIVE_MAX = 20_000;
 
@@ -36,6 +38,8 @@ export const log = {
 let recorded = null;
 /** @type {{ entry: Entry, expires: number }[]} An entry expires when a history has to have it. */
 let live = [];
+/** @type {Entry[]} The outages that the page has found, unless the history has them, too. */
+let own = [];
 /** The stream has brought all changes since then, apart from its gaps. */
 let liveFrom = Infinity;
 
@@ -65,7 +69,9 @@ function rebuild() {
   const all = recorded ?? [];
   const known = new Set(all.flatMap(entry => [entry.id, identity(entry)]));
   const further = live.map(({ entry }) => entry).filter(entry => !known.has(entry.at === -Infinity ? entry.id : identity(entry)));
-  log.entries = [...all, ...further].sort((a, b) => a.at === b.at ? 0 : a.at - b.at);
+  const latest = new Map(all.map(({ id, at }) => [id, at]));
+  own = own.filter(({ id, at }) => at - SAME_OUTAGE_MS > (latest.get(id) ?? -Infinity)).slice(-LIVE_MAX);
+  log.entries = [...all, ...further, ...own].sort((a, b) => a.at === b.at ? 0 : a.at - b.at);
   log.tracks = new Map();
   log.endpointsOf = new Map();
   log.entries.forEach(index);
@@ -125,6 +131,16 @@ export function noteChange(change) {
     rebuild();
   }
   return steps.length > 0;
+}
+
+/**
+ * Adds the latest entry about an outage, which the history lacks.
+ * @param {Entry} entry
+ */
+export function noteOwn(entry) {
+  own.push(entry);
+  index(entry);
+  log.entries.splice(countUntil(entry.at), 0, entry);
 }
 
 /**

@@ -47,6 +47,7 @@ const FILES: &[(&str, &str)] = files![
     "model.js",
     "networks.js",
     "nodes.js",
+    "outages.js",
     "page.js",
     "parts.js",
     "polls.js",

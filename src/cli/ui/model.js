@@ -1,10 +1,12 @@
 // The nodes, services and networks as the views list them: each with its present state, and trouble first.
 
+/** @import { Outage } from "./outages.js" */
 /** @import { Conflict, Endpoint, GoneService, Member, RegisteredService, ServiceRow } from "./types.js" */
 import { now } from "./api.js";
 import { place } from "./address.js";
 import { availabilityId, availabilitySetting } from "./changes.js";
 import { log } from "./log.js";
+import { outagesOf } from "./outages.js";
 import { polled } from "./polls.js";
 import { cluster, hostname } from "./stream.js";
 import { isStart, stateOfService, useOf } from "./timeline.js";
@@ -42,6 +44,7 @@ const RANKS = new Map([
  * @property {GoneService} [gone]
  * @property {RegisteredService} [registered]
  * @property {ServiceRow[]} downTags The rows about its names `TAG.SERVICE`. They are not in `rows`.
+ * @property {Outage[]} unserved Its names without a usable endpoint for which the daemon has no row.
  * @property {string} state
  * @property {number} outages
  */
@@ -71,7 +74,7 @@ export const troubleFirst = (a, b) =>
  * @param {string} id
  * @param {string} state
  */
-function outagesOf(id, state) {
+function countOutages(id, state) {
   const from = now() - place.span.ms;
   return log.tracks.get(id)?.filter(entry => entry.state === state && entry.next && entry.next.at > from).length ?? 0;
 }
@@ -110,7 +113,7 @@ function readNodes() {
   for (const [name, status] of polled.processes) if (!names.has(name)) members.push({ id: name, hostname: name, status });
   return members.map(member => {
     const [state, since] = stateOfNode(member);
-    return { member, name: member.hostname ?? member.id, state, since, outages: outagesOf(member.id, "down") };
+    return { member, name: member.hostname ?? member.id, state, since, outages: countOutages(member.id, "down") };
   }).sort(troubleFirst);
 }
 
@@ -122,7 +125,8 @@ function instanceOf([key, endpoint]) {
   const member = cluster.members.get(endpoint.node);
   const last = log.tracks.get(key)?.at(-1);
   const own = endpoint.state === "unhealthy" && last && isStart(last) ? "starting" : endpoint.state;
-  const state = useOf(own, endpoint.owner_down_since ? "down" : member?.status ?? "ready", member?.availability);
+  const isIncomplete = own === "enabled" && endpoint.service && endpoint.addresses.length === 0;
+  const state = useOf(isIncomplete ? "no address" : own, endpoint.owner_down_since ? "down" : member?.status ?? "ready", member?.availability);
   let since = sinceOf(key, endpoint.state);
   if (member && state === "drained") since = availabilitySince(member);
   if (state === "down" || state === "suspect") since = sinceOf(endpoint.node, state, endpoint.owner_down_since ?? member?.since);
@@ -145,7 +149,7 @@ function readServices(instances) {
   /** @param {string} name */
   const service = name => {
     /** @type {Service} */
-    const known = services.get(name) ?? { name, instances: [], rows: [], downTags: [], state: "", outages: outagesOf(`service/${name}`, "no usable endpoint") };
+    const known = services.get(name) ?? { name, instances: [], rows: [], downTags: [], unserved: [], state: "", outages: countOutages(`service/${name}`, "no usable endpoint") };
     services.set(name, known);
     return known;
   };
@@ -162,7 +166,10 @@ function readServices(instances) {
     // The daemon has no word for a service of containers that runs as wanted.
     const counted = () => polled.services?.registered === null ? "unknown" : stateOfService(use => inState(known.instances, use).length);
     known.state = judged ?? counted();
-    if (known.state === "ready" && known.downTags.length > 0) known.state = "degraded";
+    const listed = [...known.downTags.map(taggedName), (known.gone || known.rows.some(row => row.state === "down")) && known.name];
+    known.unserved = outagesOf(known).filter(({ name }) => !listed.includes(name));
+    const lacksTag = known.downTags.length > 0 || known.unserved.some(({ name }) => name !== known.name);
+    if (known.state === "ready" && lacksTag) known.state = "degraded";
   }
   return [...services.values()].sort(troubleFirst);
 }

@@ -4,7 +4,7 @@
 // |---|---|
 // | `api`, `stream`, `polls` | ask the daemon |
 // | `changes`, `log` | keep what has happened |
-// | `model`, `timeline`, `folding` | work out states, strips and events |
+// | `model`, `outages`, `timeline`, `folding` | work out states, strips and events |
 // | `troubles`, `nodes`, `services`, `networks`, `endpoints`, `events`, `strip`, `actions` | the views and their buttons |
 // | `address`, `dom`, `frames`, `parts`, `words` | what all views share |
 

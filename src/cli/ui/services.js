@@ -13,7 +13,7 @@ import { PAGE_ROWS, badge, chips, dotted, facts, filtered, listOf, noMatch, page
 import { cluster, hostname } from "./stream.js";
 import { axis, legend, spanChoice, strip } from "./strip.js";
 import { timelineOfService } from "./timeline.js";
-import { ofService, ofTags, troubleList } from "./troubles.js";
+import { ofService, ofTags, ofUnserved, troubleList } from "./troubles.js";
 import { counted, natural, number } from "./words.js";
 
 /** @param {Service} service */
@@ -32,8 +32,9 @@ const badgeOf = ({ state, gone }) => badge(gone ? "warning" : state, state);
  * Why the service lacks endpoints.
  * @param {Service} service
  */
-function lack({ instances, rows, downTags, gone }) {
+function lack({ instances, rows, downTags, unserved, gone }) {
   if (downTags.length > 0) return `${downTags.map(taggedName).join(", ")} ${downTags.length > 1 ? "are" : "is"} down`;
+  if (unserved.length > 0 && inState(instances, "usable").length > 0) return `no usable endpoint for ${unserved.map(({ name }) => name).join(", ")}`;
   const failure = inState(instances, "unhealthy")[0]?.endpoint.labels[FAILURE_LABEL];
   const down = [...new Set(inState(instances, "down").map(({ endpoint }) => hostname(endpoint.node)))];
   return failure ?? (down.length > 1 ? `${number(down.length)} nodes are down` : down.length ? `${down[0]} is down` : (rows[0] ?? gone)?.what);
@@ -95,13 +96,13 @@ export function serviceView(model) {
     return [section("subject", title, null, remark("This node knows no such service in the networks that it is attached to."))];
   }
 
-  const service = present ?? { name, instances: [], rows: [], downTags: [], state: "gone", outages: 0 };
+  const service = present ?? { name, instances: [], rows: [], downTags: [], unserved: [], state: "gone", outages: 0 };
   const nodes = new Set(service.instances.map(({ endpoint }) => endpoint.node));
   /** @param {Entry} entry */
   const isOwn = entry => entry.services?.includes(name) || (["node", "setting"].includes(entry.kind) && nodes.has(nodeIdOf(entry)));
   const state = h("div.now", {}, badgeOf(service), h("span.dim", {}, usable(service)));
   return [
-    section("subject", title, [state, spanChoice()], axis(), stripOf(service), legend("service"), troubleList([...ofTags(service.downTags), ...ofService(service)])),
+    section("subject", title, [state, spanChoice()], axis(), stripOf(service), legend("service"), troubleList([...ofTags(service.downTags), ...ofService(service), ...ofUnserved(service.unserved)])),
     momentSection(isOwn),
     h("div.columns", {},
       h("div", {}, endpointSection(service.instances, model, sharedLabels(service).map(([key]) => key)), present && section("facts", "Details", null, factsOf(service))),

@@ -110,13 +110,31 @@ export function timelineOfNode(id) {
 }
 
 /**
+ * What some present endpoints of a service, and its former ones, have done for it.
  * @param {string} name
- * @param {string[]} present The keys of its present endpoints.
+ * @param {string[]} present Their keys.
  */
-export function timelineOfService(name, present) {
-  const uses = [...new Set([...present, ...log.endpointsOf.get(name) ?? []])].map(key => {
+function usesOf(name, present) {
+  const former = [...log.endpointsOf.get(name) ?? []].filter(key => !cluster.endpoints.has(key));
+  return [...present, ...former].map(key => {
     const own = recorded(key, cluster.endpoints.get(key)?.state ?? "gone", "gone");
     return combined([own, ...partsOfNode(key.split("/")[1])], ([state, status, availability]) => useOf(state, status, availability));
   });
-  return withGaps(combined(uses, (_, count) => stateOfService(count)), log.endpointsFrom);
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} present The keys of its present endpoints.
+ */
+export const timelineOfService = (name, present) => withGaps(combined(usesOf(name, present), (_, count) => stateOfService(count)), log.endpointsFrom);
+
+/**
+ * Whether one of these endpoints of a service is usable, and since when that is so.
+ * @param {string} name
+ * @param {string[]} present Their keys.
+ */
+export function lastTurnOf(name, present) {
+  const steps = combined(usesOf(name, present), (uses, count) => count("usable") ? "usable" : count("gone") < uses.length ? "unusable" : "gone");
+  const { at, state } = steps[steps.length - 1];
+  return { at, isServed: state === "usable" };
 }

@@ -2,6 +2,7 @@
 
 /** @import { Part } from "./dom.js" */
 /** @import { Model, Service } from "./model.js" */
+/** @import { Outage } from "./outages.js" */
 /** @import { Entry, Finding, ServiceRow } from "./types.js" */
 import { href } from "./address.js";
 import { isDev, messageOf, serverName, statusOf } from "./api.js";
@@ -11,6 +12,7 @@ import { reason, sentence } from "./events.js";
 import { isImplied } from "./folding.js";
 import { countUntil, log } from "./log.js";
 import { inState, taggedName } from "./model.js";
+import { outageSince } from "./outages.js";
 import { badge, dotted, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { polled, whyOutdated } from "./polls.js";
 import { cluster, hostname } from "./stream.js";
@@ -35,6 +37,7 @@ const SEVERITIES = ["problem", "warning", "note"];
  * @property {string} [remedy]
  * @property {number} since `NaN`: not known.
  * @property {boolean} [isOutage] A service does not answer its users.
+ * @property {boolean} [isUnserved] A name has no usable endpoint, maybe on purpose.
  */
 
 /**
@@ -131,13 +134,36 @@ export function ofTags(rows) {
   /** @type {Trouble[]} */
   const troubles = latestFirst.map(row => {
     const title = () => [linkOf(row), " is down"];
-    return { key: `tag ${taggedName(row)}`, severity: "problem", isOutage: true, title, detail: () => [quote(row.what)], remedy: remedyOf(row), since: ago(row.for_s) };
+    const since = outageSince(taggedName(row)) || ago(row.for_s);
+    return { key: `tag ${taggedName(row)}`, severity: "problem", isOutage: true, title, detail: () => [quote(row.what)], remedy: remedyOf(row), since };
   });
   if (troubles.length <= SERVICES_APART_MAX) return troubles;
 
   const title = () => [`${number(rows.length)} names are down: `, ...listOf(latestFirst, linkOf)];
   const detail = () => ["The latest is ", linkOf(latestFirst[0]), ". ", quote(latestFirst[0].what)];
   return [{ ...troubles[0], key: "tags", title, detail }];
+}
+
+/**
+ * The names that the daemon does not list as down, such as those whose endpoints are drained, disabled or starting.
+ * @param {Outage[]} outages
+ * @returns {Trouble[]}
+ */
+export function ofUnserved(outages) {
+  const linkOf = (/** @type {Outage} */ { name, service }) => link("service", service, name);
+  const latestFirst = [...outages].sort((a, b) => (b.since || 0) - (a.since || 0));
+  const troubles = latestFirst.map(outage => {
+    const { name, service, instances, since } = outage;
+    const isExempt = instances.every(({ endpoint }) => endpoint.labels["gossipd.monitor"] === "false");
+    const title = () => [name === service && "Service ", linkOf(outage), " has no usable endpoint"];
+    const detail = () => listOf(instances, ({ state, endpoint }) => [`${state === "down" ? "node down:" : `${state} on`} `, nodeLink(endpoint.node)]);
+    return { key: `unserved ${name}`, severity: isExempt ? "note" : "warning", isUnserved: true, title, detail, since };
+  });
+  if (troubles.length <= SERVICES_APART_MAX) return troubles;
+
+  const title = () => [`${number(outages.length)} names have no usable endpoint: `, ...listOf(latestFirst, linkOf)];
+  const detail = () => ["The latest is ", linkOf(latestFirst[0]), ": ", ...troubles[0].detail()];
+  return [{ ...troubles[0], key: "unserved", severity: troubles.some(({ severity }) => severity === "warning") ? "warning" : "note", title, detail }];
 }
 
 /**
@@ -148,9 +174,7 @@ export function ofTags(rows) {
 export function ofService({ name, instances, rows, gone, registered }) {
   /** @param {string} predicate */
   const titled = predicate => () => ["Service ", link("service", name), predicate];
-  // The history knows of a longer outage than a daemon that has restarted.
-  const last = log.tracks.get(`service/${name}`)?.at(-1);
-  const unusableSince = last?.trouble && Number.isFinite(last.at) ? last.at : NaN;
+  const unusableSince = outageSince(name);
 
   /** @type {Trouble[]} */
   const troubles = rows.map(row => {
@@ -163,10 +187,6 @@ export function ofService({ name, instances, rows, gone, registered }) {
   if (gone) {
     const since = unusableSince || ago(gone.for_s);
     troubles.push({ key: `gone ${name}`, severity: "warning", title: titled(" is gone"), detail: () => [quote(gone.what)], remedy: gone.remedy, since });
-  }
-  if (registered?.state === "drained") {
-    const detail = () => ["No usable endpoint, because of the drain of ", ...listOf(inState(instances, "drained"), ({ endpoint }) => nodeLink(endpoint.node))];
-    troubles.push({ key: `drained ${name}`, severity: "note", title: titled(" is drained"), detail, since: unusableSince });
   }
   // The nodes that are down have a trouble of their own.
   if (registered && registered.state !== "down" && registered.failing > 0) {
@@ -193,7 +213,7 @@ function ofServices(services) {
     alike.sort((a, b) => (b.troubles[0].since || 0) - (a.troubles[0].since || 0));
     const [{ service, troubles: [latest] }] = alike;
     const all = h("a", { href: href({ view: "services", state }) }, counted(alike.length, "service"));
-    const title = () => [all, ["down", "gone", "degraded", "drained", "short", "complete"].includes(state) ? ` are ${state}: ` : ` have the state "${state}": `, ...listOf(alike, ({ service }) => link("service", service.name))];
+    const title = () => [all, ["down", "gone", "degraded", "short", "complete"].includes(state) ? ` are ${state}: ` : ` have the state "${state}": `, ...listOf(alike, ({ service }) => link("service", service.name))];
     const detail = () => ["The latest is ", link("service", service.name), ". ", ...latest.detail?.() ?? []];
     return [{ ...latest, key: `services ${state}`, title, detail }];
   });
@@ -235,7 +255,8 @@ export function troublesOf(model) {
   const findings = (polled.findings ?? []).filter(finding => !isTold(finding)).flatMap(withoutRepeats);
 
   const tags = ofTags(model.services.flatMap(service => service.downTags));
-  const all = [...ofServices(model.services), ...tags, ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
+  const unserved = ofUnserved(model.services.flatMap(service => service.unserved));
+  const all = [...ofServices(model.services), ...tags, ...unserved, ...down, ...ofNodes(model, "suspect"), ...findings.map(ofFinding), ...ofUdpBlocked()];
   const rank = (/** @type {Trouble} */ { isOutage, severity }) => isOutage ? -1 : SEVERITIES.indexOf(severity);
   all.sort((a, b) => rank(a) - rank(b) || (b.since || 0) - (a.since || 0));
   return [...troublesOfPage(), ...all];
@@ -302,5 +323,6 @@ export function troubleSection(troubles) {
   const [shown, more] = paged("troubles", troubles, SHOWN_FIRST);
   const isKnown = cluster.isLive && polled.findings && polled.services;
   const calm = isKnown ? h("span.state", { class: toneOf("ready") }, quote(hostname(cluster.node)), " sees no problem") : "Asking the daemon…";
-  return section("troubles", verdictOf(troubles) || calm, judged() && remark(judged()), troubleList(shown), more);
+  const exempt = troubles.some(({ isUnserved }) => isUnserved) && badge("exempt", "An exempt service has no usable endpoint");
+  return section("troubles", verdictOf(troubles) || exempt || calm, judged() && remark(judged()), troubleList(shown), more);
 }

@@ -165,7 +165,7 @@
  * @property {string} kind
  * @property {string} id
  * @property {string} what
- * @property {string} [name] Of an endpoint.
+ * @property {string} [name] Of an endpoint, or of a tag with its service.
  * @property {string} state
  * @property {number} at In milliseconds; `-Infinity` for a state from before the history.
  * @property {number} [seq]
