@@ -322,6 +322,33 @@ story("a tag that is drained or fails has no green headline, and an event from i
   await assertOutage(page, ctl, "primary.pg", entry => entry.state === "unhealthy");
 });
 
+story("without its daemon, the page claims no empty lists, and shows no texts of the system", 1, async ({ ctl, act, openTab }) => {
+  await addWeb(ctl, "node1");
+  const page = await openTab();
+  await page.locator("#services").getByText("1 ready").waitFor();
+  const assertPlain = async () => {
+    await page.locator("#troubles").getByText("The daemon does not answer").waitFor();
+    assert.doesNotMatch(await page.locator("body").innerText(), /os error|fetch|signal|abort|None|No node|No network|no such/i);
+  };
+  await act("node1", "kill");
+  await assertPlain();
+  await button(page, "Pause node1").click();
+  await told(page, "The result is not known");
+  await button(page, "Drain node1").click();
+  await page.getByRole("dialog").getByText("gossipd is not running").waitFor();
+  await assertPlain();
+
+  await page.reload();
+  for (const place of ["services", "nodes", "networks", "service=web", "overview"]) {
+    await page.evaluate(place => { globalThis.location.hash = place; }, place);
+    await page.locator("#tabs [aria-current]", { hasText: new RegExp(place.split("=")[0], "i") }).waitFor();
+    await assertPlain();
+  }
+  await screenshots(page, "daemon-away");
+  await act("node1", "start");
+  await page.locator("#services").getByText("1 ready").waitFor();
+});
+
 story("more tabs than a browser has connections all follow the cluster, and can drain", 3, async ({ ctl, act, openTab }) => {
   await addWeb(ctl, "node3");
   const pages = [];

@@ -66,8 +66,9 @@ function draw(hasNews) {
   // Each view says that it shows the past.
   const ofPage = troublesOfPage();
   const shown = place.view === "overview" ? troubleSection(troubles) : ofPage.length > 0 && troubleSection(ofPage);
-  const isEmpty = !cluster.node && !isLost;
-  render(byId("view"), shown, isEmpty ? [] : VIEWS[place.view](model));
+  // Before the first snapshot, an empty list would be a false claim. `gossipd dev` still has buttons to start its nodes.
+  const views = cluster.node ? VIEWS[place.view](model) : isLost && model.nodes.length > 0 && nodeSection(model);
+  render(byId("view"), shown, views);
 }
 
 let shownPlace = place;

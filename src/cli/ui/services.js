@@ -10,6 +10,7 @@ import { eventSection, momentSection, nodeIdOf } from "./events.js";
 import { log } from "./log.js";
 import { inState, taggedName } from "./model.js";
 import { PAGE_ROWS, badge, chips, dotted, facts, filtered, listOf, noMatch, paged, remark, row, section, stateCounts, table } from "./parts.js";
+import { polled } from "./polls.js";
 import { cluster, hostname } from "./stream.js";
 import { axis, legend, spanChoice, strip } from "./strip.js";
 import { timelineOfService } from "./timeline.js";
@@ -58,8 +59,10 @@ export function serviceSection({ services, instances }, first = PAGE_ROWS) {
   const [shown, more] = paged("services", matching.filter(service => !place.state || service.state === place.state), first);
   const rows = table("strips", [["name", "Service"], ["status", "State"], ["day", axis()], ["why", "Reason"]], shown.map(serviceRow));
   const others = instances.filter(({ endpoint }) => !endpoint.service).length;
+  // A daemon that has just started, or is cut off, may lack the endpoints of other nodes.
+  const none = cluster.isLive && polled.services?.registered ? "None. Register one: gossipctl endpoint add web --port 80" : "Not known at the moment.";
   return section("services", "Services", [stateCounts("services", services), place.view === "services" && spanChoice()],
-    rows ? [rows, h("div.foot", {}, more, spanChoice(), legend("service"))] : remark(services.length ? noMatch("service") : "None. Register one: gossipctl endpoint add web --port 80"),
+    rows ? [rows, h("div.foot", {}, more, spanChoice(), legend("service"))] : remark(services.length ? noMatch("service") : none),
     others > 0 && remark(`${counted(others, "endpoint")} without a service: see `, h("a", { href: href({ view: "networks" }) }, "Networks")));
 }
 
