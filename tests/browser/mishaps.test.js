@@ -262,7 +262,7 @@ async function assertOutage(page, ctl, name, isCause) {
   }
 }
 
-story("a service that is disabled or drained has no green headline, and an event", 2, async ({ ctl, recorded, openTab }) => {
+story("a service that is disabled has no green headline, and an event", 2, async ({ ctl, recorded, openTab }) => {
   await recorded("history", "begins");
   await addWeb(ctl, "node2");
   const page = await openTab();
@@ -272,8 +272,13 @@ story("a service that is disabled or drained has no green headline, and an event
   await assertOutage(page, ctl, "web", entry => entry.state === "disabled" && entry.name === "web");
   await ctl("node2", "endpoint", "rm", "web");
   await page.getByText("sees no problem").waitFor();
+});
 
+story("a service that is drained has no green headline, and an event", 2, async ({ ctl, recorded, openTab }) => {
+  await recorded("history", "begins");
   await ctl("node2", "endpoint", "add", "mail", "--port", "25", "--wait");
+  const page = await openTab();
+  await page.getByText("sees no problem").waitFor();
   await ctl("node1", "node", "drain", "node2");
   await recorded("service mail", "no usable endpoint");
   await assertOutage(page, ctl, "mail", entry => entry.state === "drain");
