@@ -566,7 +566,7 @@ story("a tag that is down is a problem of its own, and its service is not down",
   assert.equal(await page.locator("#services td .state").innerText(), "degraded");
   assert.match(await page.locator("#services td.why").innerText(), /primary\.pg/);
 
-  await page.getByRole("link", { name: "primary.pg" }).click();
+  await problems.getByRole("link", { name: "primary.pg" }).click();
   const inView = page.locator("#subject").getByText("primary.pg is down");
   await inView.waitFor();
   assert.match(page.url(), /#service=pg$/);
