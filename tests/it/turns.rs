@@ -35,6 +35,11 @@ fn bookkeeping(node: &Node) -> String {
     node.get("/v1/endpoints?bookkeeping=true").body
 }
 
+#[track_caller]
+fn wait_for_record(node: &Node, text: &str) {
+    wait_for(text, || Some(bookkeeping(node)).filter(|all| !all.contains(text)).map_or(Ok(()), Err));
+}
+
 #[test]
 fn member_of_a_quorum_keeps_waiting_when_its_check_fails_and_min_usable_replaces_the_half() {
     let nodes = start_cluster(&["one", "two", "three"]);
@@ -76,9 +81,7 @@ fn primary_waits_for_a_switchover_and_returns_as_a_replica() {
     fails(&nodes[0], &["node", "drain", "--timeout", "1s", "two"], &["primary.pg", "switch over to one"]);
 
     assert_eq!(nodes[0].ctl(&["node", "drain", "--force", "two"]).code, 0);
-    wait_for("the note", || {
-        Some(bookkeeping(&nodes[0])).filter(|all| !all.contains("maintenance")).map_or(Ok(()), Err)
-    });
+    wait_for_record(&nodes[0], "maintenance");
     switch(&nodes[1], "primary", "replica");
     switch(&nodes[2], "replica", "primary");
     nodes[0].ctl(&["node", "activate", "two"]).ok();
@@ -116,9 +119,7 @@ fn server_that_has_never_listened_is_no_substitute_and_lists_leave_that_record_o
     let _server = Server::registered(&nodes[0], "web");
     let address = (nodes[1].ip, free_port(nodes[1].ip));
     nodes[1].ctl(&["endpoint", "add", "web", "--port", &address.1.to_string(), "--wait"]).ok();
-    wait_for("the mark", || {
-        Some(bookkeeping(&nodes[0])).filter(|all| !all.contains("gossipd-turn.idle")).map_or(Ok(()), Err)
-    });
+    wait_for_record(&nodes[0], "gossipd-turn.idle");
     assert_eq!(nodes[0].get("/v1/endpoints").json()["endpoints"].as_array().unwrap().len(), 2);
     assert_eq!(nodes[0].get("/v1/networks/host").json()["endpoints"], 2);
     assert_eq!(nodes[0].metric("gossipd_endpoints{state=\"disabled\"}"), Some(0.0));
@@ -260,4 +261,20 @@ fn released_version_takes_turns_with_this_one() {
         nodes[1 - first].ctl(&ENABLE).ok();
     }
     wait_for_output(&nodes[1], &["status"], "Findings: none");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn server_that_starts_after_a_downgrade_is_a_substitute() {
+    let Some(released) = released_programs() else { return };
+    let mut nodes = start_cluster_on_fixed_ports(&["one", "two"]);
+    let _server = Server::registered(&nodes[0], "web");
+    let address = (nodes[1].ip, free_port(nodes[1].ip));
+    nodes[1].ctl(&["endpoint", "add", "web", "--port", &address.1.to_string(), "--wait"]).ok();
+    wait_for_record(&nodes[0], "gossipd-turn.idle");
+    nodes[1].terminate();
+    let _second = TcpListener::bind(address).unwrap();
+    nodes[1].set_programs(&released);
+    nodes[1].start();
+    nodes[0].ctl(&with(&DISABLE, &["--timeout", "2m"])).ok();
 }

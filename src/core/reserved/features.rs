@@ -20,6 +20,8 @@ pub enum Feature {
     Neighbour,
     /// As a manager, it signs for the nodes that count after the removal of another manager, and gives keys to no other node.
     Rolls,
+    /// It keeps its list of endpoints without a server up to date. After a downgrade, that list stays as it was.
+    IdleMark,
 }
 
 impl Feature {
@@ -27,7 +29,7 @@ impl Feature {
     const fn first(self) -> (u8, [u32; 2], u16) {
         match self {
             Self::Neighbour => (6, [0, 11], 11),
-            Self::Rolls => (0, [0, 12], 0),
+            Self::Rolls | Self::IdleMark => (0, [0, 12], 0),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Reads the services that a command concerns from the lists of a node, in the form that the rule takes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::Losses;
 use super::Turn;
@@ -10,8 +11,10 @@ use crate::driver::OwnEndpoint;
 use crate::node::{Node, Now};
 use crate::record::near::{min_usable, tags};
 use crate::record::network::{Endpoint, EndpointName, EndpointState, NetworkId};
-use crate::record::{Availability, NodeId, Status};
-use crate::reserved::{Mark, Note, NoteReason, is_covered_by_all, is_held, is_monitored, is_registered};
+use crate::record::{Availability, NodeId, NodeMeta, Status};
+use crate::reserved::{
+    Feature, IDLE_TASK, Mark, Note, NoteReason, Programs, is_covered_by_all, is_held, is_monitored, is_registered,
+};
 use crate::traffic::Offer;
 
 /// Up to so many services, looking for their names in the bytes of a record is cheaper than decoding it.
@@ -89,7 +92,10 @@ impl Books {
             let Ok(Endpoint { labels, task, .. }) = body.endpoint() else { continue };
             books.notes.extend(Note::of(&labels).map(|note| (name.owner, note)));
             let theirs = (name.owner, task);
-            if theirs != rank && node.owner_down_since_ms(name.owner).is_none() {
+            let lacks_idle = |meta: Arc<NodeMeta>| Programs::of(&meta).lack(Feature::IdleMark);
+            let is_outdated = theirs.1.as_deref() == Some(IDLE_TASK)
+                && node.member(name.owner).and_then(|member| member.meta).is_some_and(lacks_idle);
+            if theirs != rank && !is_outdated && node.owner_down_since_ms(name.owner).is_none() {
                 let level = if theirs < rank { Marks::Lower } else { Marks::All };
                 books.marks.extend(Mark::of(&labels).map(|mark| (name.owner, mark, level)));
             }
