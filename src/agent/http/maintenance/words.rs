@@ -90,6 +90,9 @@ fn capacity(service: &str, need: &Need) -> Option<String> {
 /// The words after "Waiting for".
 pub(super) fn waiting_for(node: &Node, obstacle: &Obstacle) -> String {
     match obstacle {
+        Obstacle::Short(_, shortage) if shortage.is_hopeless => {
+            format!("a turn that cannot come: {}", cause(node, obstacle))
+        }
         Obstacle::Short(service, shortage) => {
             let name = capacity(service, &shortage.need)
                 .map_or_else(|| subject(service, &shortage.need), |capacity| format!("{capacity}, and"));
@@ -149,8 +152,9 @@ pub(super) fn warnings(losses: &Losses, is_drain: bool) -> Vec<String> {
         });
     }
     if !tags.is_empty() {
+        let when = if is_drain { "during the drain" } else { "now" };
         warnings.push(format!(
-            "these tags have no usable endpoint now: {tags}; give the tag to another endpoint if clients need it"
+            "these tags have no usable endpoint {when}: {tags}; give the tag to another endpoint if clients need it"
         ));
     }
     warnings
