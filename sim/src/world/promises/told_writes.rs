@@ -58,7 +58,7 @@ fn apply(tables: &mut Tables, write: &Write) {
     }
 }
 
-/// The tables with these records. The networks of the services are left out.
+/// The tables with these records. The networks of the services and of the deploys are left out.
 fn tables_of<'a>(records: impl Iterator<Item = (Scope, Key, &'a Body)>) -> Tables {
     let mut tables = Tables::new();
     for (scope, key, body) in records {
@@ -72,7 +72,9 @@ fn tables_of<'a>(records: impl Iterator<Item = (Scope, Key, &'a Body)>) -> Table
             }
         }
     }
-    tables.retain(|network, _| !NETWORKS.contains(&scope_number(Scope::Network(*network))));
+    tables.retain(|network, _| {
+        *network != NetworkId::HOST && !NETWORKS.contains(&scope_number(Scope::Network(*network)))
+    });
     tables
 }
 
