@@ -21,6 +21,7 @@ use crate::guides::internet::{CLIENT, at, public_address};
 use crate::guides::providers::{HTTP_PORT, Providers};
 use crate::guides::story::{Step, Terminal as _, block, steps};
 use crate::hosts::{self, Namespace};
+use crate::released_programs::released_programs;
 use crate::skip::skip;
 
 const TOOLS: [&str; 8] = [
@@ -284,6 +285,15 @@ impl<'a> Site<'a> {
         });
     }
 
+    /// Replaces the package of the last web machine, as an upgrade or a downgrade does.
+    fn change_version(&mut self, title: &str, packages: &Packages) {
+        self.observe(title, |_, web| {
+            let machine = web.last().unwrap();
+            machine.upload(&packages.folder());
+            run(machine, "apt install -y --allow-downgrades ./packages/gossipd_*.deb");
+        });
+    }
+
     fn break_in_turn(&mut self) {
         self.observe("broken release in turn", |_, web| {
             let error = deploy_broken(&web[0]);
@@ -348,6 +358,7 @@ fn deploys_and_reboots_behind_nginx_fail_no_request() {
     if !selected_events().contains(&SIDECAR) {
         return;
     }
+    let Some(released) = released_programs() else { return };
     let _turn = Turn::take();
     let packages = Packages::present(present_programs(), &["gossipd"]);
     let dir = tempfile::tempdir().unwrap();
@@ -383,6 +394,9 @@ fn deploys_and_reboots_behind_nginx_fail_no_request() {
 
     site.work_in_turn();
     site.work_at_once("");
+    site.change_version("downgrade of one machine", &Packages::released(&released));
+    site.work_at_once(", with two versions");
+    site.change_version("upgrade of that machine", &packages);
     let alerts = format!("{:?}", site.providers.state().alerts);
     assert_eq!(alerts, "[]", "planned work has triggered an alert");
     site.break_in_turn();
