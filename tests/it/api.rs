@@ -231,6 +231,8 @@ fn openapi_document_lists_all_routes() {
         "/v1/watch",
         "/v1/watch/usable",
         "/v1/history",
+        "/v1/maintenance",
+        "/v1/self/read",
         "/v1/cluster/init",
         "/v1/cluster/force",
         "/v1/cluster/founder-token",

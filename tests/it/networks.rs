@@ -663,7 +663,7 @@ fn writes_over_the_wait_limit_take_effect_and_return_503() {
             "{response:?}"
         );
         assert_eq!(endpoints(one).unwrap()[0].state, EndpointState::Disabled);
-        let output = one.ctl(&["endpoint", "disable", "--force", "shop.1"]);
+        let output = one.ctl(&["endpoint", "disable", "--force", "--timeout", "10s", "shop.1"]);
         let texts = ["the change is in force", "64 requests wait"];
         assert!(output.code == 1 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
         let output = one.ctl(&["endpoint", "enable", "shop.1"]);

@@ -269,8 +269,8 @@ fn only_words_that_never_grow_are_listed_as_an_enum() {
     let present = Node::started("a").get("/openapi.json").json();
     let schemas = present["components"]["schemas"].as_object().unwrap();
     let listed = schemas.iter().filter(|(_, schema)| schema["enum"].is_array()).map(|(name, _)| name.as_str());
-    // Only requests have a `Topic`.
-    assert_eq!(listed.collect::<BTreeSet<_>>(), CLOSED.into_iter().chain(["Topic"]).collect());
+    // Only requests have these two.
+    assert_eq!(listed.collect::<BTreeSet<_>>(), CLOSED.into_iter().chain(["MaintenanceAction", "Topic"]).collect());
     assert!(list(&schemas["FindingCode"]["examples"]).contains(&json!("isolated")));
 }
 
