@@ -115,6 +115,11 @@ impl Kernel {
         self.upkeep.blockage(self.applied.as_ref()?)
     }
 
+    /// A table of the operator that would drop the packets of the devices inside the tunnel.
+    pub(super) fn narrow_table(&self) -> Option<&str> {
+        self.upkeep.narrow_table()
+    }
+
     /// What keeps clients from tasks although the configuration is in force.
     pub(super) fn finding(&self) -> Option<Problem> {
         let config = self.applied.as_ref()?;

@@ -29,7 +29,7 @@
 //! | [`table`], [`ruleset`] | tables of nftables as data, and those that this agent has written |
 //! | [`task_changes`], [`transaction`], [`nf_tables`] | tasks that start and end, written without `nft` |
 //! | [`iptables`], [`forward_rules`] | rules among those of Docker, ufw and the operator |
-//! | [`other_firewalls`] | finds firewalls of other programs that drop packets of the mesh |
+//! | [`other_firewalls`], [`narrow_rules`] | find firewalls of other programs that drop packets of the mesh, or would drop them after the switch to encryption |
 //! | [`pool`] | the address pool beside other networks and other pools |
 //! | [`probes`] | tests the tunnels |
 //! | [`notices`] | the log, and findings of the configuration |
@@ -76,6 +76,7 @@ mod keys;
 mod links;
 mod lost_tasks;
 mod names;
+mod narrow_rules;
 mod netlink;
 mod nf_tables;
 mod notices;
@@ -493,7 +494,7 @@ impl Agent {
             self.surroundings.read_routes(self.args.default_addr_pool, is_first).await;
         }
         self.has_lost_device();
-        self.secure_link.update(&self.shared.tables, me, &mut self.keys, self.kernel.mtus());
+        self.secure_link.update(&self.shared.tables, me, &mut self.keys, &self.kernel);
     }
 
     /// What this node has to do. `labels`: see [`Agent::labels`].

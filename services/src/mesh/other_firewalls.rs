@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use super::config::{NetworkConfig, OWN_LINKS, TABLE, TUNNELS};
 use super::table::Table;
-use super::{names, netlink};
+use super::{names, narrow_rules, netlink};
 use crate::cluster::report::TEXT_CHARS_MAX;
 use crate::host::names_link::LINK;
-use crate::host::tools::{field, run_line};
+use crate::host::tools::{LastError, field, run_line};
 use crate::model::problem::{Kind, Problem, printable};
 
 /// The counters of all ways.
@@ -25,11 +25,11 @@ pub(super) const COUNTERS: [&str; 10] =
 const DROPPED_MIN: u64 = 3;
 
 /// What a list of nftables has of one kind.
-fn objects<'a>(listed: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+pub(super) fn objects<'a>(listed: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
     listed.get("nftables").and_then(Value::as_array).into_iter().flatten().filter_map(move |object| object.get(kind))
 }
 
-fn list(what: &str) -> Result<Value> {
+pub(super) fn list(what: &str) -> Result<Value> {
     let line = format!("nft -j list {what}");
     serde_json::from_str(&run_line(&line)?).with_context(|| format!("{line}: invalid output"))
 }
@@ -135,14 +135,25 @@ pub(super) struct OtherFirewalls {
     /// Packets before and after the chains of other programs, at the last look.
     counted: BTreeMap<Way, [u64; 2]>,
     found: BTreeMap<Way, Firewall>,
+    /// A table with [narrow rules](narrow_rules). Once there is none, the agent does not look for one again.
+    pub(super) narrow: Option<String>,
 }
 
 impl OtherFirewalls {
+    /// Looks for narrow rules at once, before this node offers encryption.
+    pub(super) fn at_start() -> Self {
+        Self { narrow: LastError::default().take(narrow_rules::find()).flatten(), ..Self::default() }
+    }
+
     /// Compares the counters with those of the last look. `is_changed`: the firewall has changed since then, perhaps for the better.
     ///
     /// # Errors
     /// `nft` fails. What was found before stays.
     pub(super) fn look(&mut self, is_changed: bool) -> Result<()> {
+        if self.narrow.is_some() {
+            self.narrow = narrow_rules::find()?;
+        }
+
         let table = format!("inet {TABLE}");
         let counters = match list(&format!("counters table {table}")) {
             // Another program has deleted the table.
@@ -153,7 +164,7 @@ impl OtherFirewalls {
     }
 
     pub(super) fn has_found_same(&self, other: &Self) -> bool {
-        self.found == other.found
+        self.found == other.found && self.narrow == other.narrow
     }
 
     fn count(

@@ -21,7 +21,7 @@ use super::links::Mtus;
 use super::pair::{Pair, Path, Paths, Side};
 use super::trials::{Packet, Trials};
 use super::wanted::Inputs;
-use super::{told, veths, wireguard};
+use super::{narrow_rules, told, veths, wireguard};
 use crate::args::AgentArgs;
 use crate::cluster::SharedTables;
 use crate::host::files::write_file;
@@ -96,8 +96,8 @@ impl SecureLink {
         self.key.is_some()
     }
 
-    /// Creates the device if it is wanted, and again if it was deleted. `mtus`: none until the links are set up.
-    pub(super) fn update(&mut self, tables: &SharedTables, me: NodeId, keys: &mut Keys, mtus: Option<Mtus>) {
+    /// Creates the device if it is wanted, and again if it was deleted.
+    pub(super) fn update(&mut self, tables: &SharedTables, me: NodeId, keys: &mut Keys, kernel: &Kernel) {
         if self.offer.is_none() {
             return;
         }
@@ -120,12 +120,15 @@ impl SecureLink {
             self.device_error.record(&created);
         }
 
-        let is_small = mtus.map_or(told_offer == Some(TunnelOffer::SmallMtu), |mtus| !mtus.fit_clients());
+        // A node that encrypts already goes on: a change of its firewall must not expose its traffic.
+        let is_held = kernel.narrow_table().is_some() && !told_offer.is_some_and(TunnelOffer::is_on);
+        let is_small = kernel.mtus().map_or(told_offer == Some(TunnelOffer::SmallMtu), |mtus| !mtus.fit_clients());
         self.offer = Some(match self.obstacle {
             _ if self.is_off => TunnelOffer::Off,
             Some(obstacle) => obstacle,
             None if !self.exists() => TunnelOffer::Unavailable,
             None if is_small => TunnelOffer::SmallMtu,
+            None if is_held => TunnelOffer::Unavailable,
             None if wireguard::is_in_userspace(SECURE).unwrap_or(false) => TunnelOffer::Userspace,
             None => TunnelOffer::Kernel,
         });
@@ -144,6 +147,8 @@ impl SecureLink {
         };
         let has_all = kernel.applied().is_some_and(|config| config.has_secure_link && !config.waits_for_answers());
         let stays = (offer.is_on() || self.is_demanded) && told(tables, ENCRYPTS_LABEL).is_some();
+        let is_held = offer == TunnelOffer::Unavailable && self.exists();
+        let blockage = if is_held { kernel.narrow_table().map(narrow_rules::blockage) } else { kernel.blockage() };
         let flag = |is_set: bool| is_set.then(|| true.to_string());
         let labels = [
             (OFFER_LABEL, Some(offer.word().to_owned())),
@@ -151,7 +156,7 @@ impl SecureLink {
             (INNER_KEY_LABEL, self.key.clone()),
             (ENCRYPTS_LABEL, flag(self.exists() && (has_all || stays))),
             (SEALED_LABEL, Some(sealed.to_string()).filter(|text| !text.is_empty())),
-            (BLOCKED_LABEL, kernel.blockage()),
+            (BLOCKED_LABEL, blockage),
         ];
         labels.into_iter().filter_map(|(label, value)| Some((label.to_owned(), value?))).collect()
     }

@@ -116,7 +116,9 @@ struct Links {
 impl Upkeep {
     pub(super) fn new(local: Local) -> Self {
         let mut own = Links { local, hardware: String::new(), mtus: None };
-        let (mut other_firewalls, mut unread) = (OtherFirewalls::default(), LastError::default());
+        let at_start = OtherFirewalls::at_start();
+        let mut other_firewalls = at_start.clone();
+        let mut unread = LastError::default();
         Self {
             iptables: Worker::new(|config: Arc<NetworkConfig>| {
                 let accept = || config.subnet().map_or(Ok(()), |subnet| iptables::accept_packets(subnet, &config));
@@ -134,7 +136,7 @@ impl Upkeep {
                 Done::Counted(other_firewalls.clone())
             }),
             counting_due: None,
-            other_firewalls: OtherFirewalls::default(),
+            other_firewalls: at_start,
             hardware: String::new(),
             key: None,
             mtus: None,
@@ -232,6 +234,11 @@ impl Upkeep {
     /// See [`OtherFirewalls::blockage`].
     pub(super) fn blockage(&self, config: &NetworkConfig) -> Option<String> {
         self.other_firewalls.blockage(config)
+    }
+
+    /// See [`OtherFirewalls::narrow`].
+    pub(super) fn narrow_table(&self) -> Option<&str> {
+        self.other_firewalls.narrow.as_deref()
     }
 
     /// Returns whether the result is news.

@@ -9,7 +9,7 @@ use crate::host::{create, on_machines, replace_file};
 use crate::load::{Load, PORT, assert_connections_last, assert_no_failure, assert_no_outage};
 use crate::mesh::no_wireguard;
 use crate::pairs::{received, send_frame_as};
-use crate::real_hosts::{answer, start_mesh, with_tools};
+use crate::real_hosts::{answer, follow_finding, start_mesh, with_tools};
 use crate::released_programs::released_programs;
 use crate::skip::skip;
 
@@ -242,6 +242,34 @@ fn chain_that_drops_keeps_a_path_plain_without_a_finding_until_the_command_of_st
             assert!(!is_readable(cluster));
         });
     }
+}
+
+#[test]
+fn forward_rules_that_name_only_the_plain_tunnel_keep_a_pair_plain_until_they_name_all_devices() {
+    with_two_hosts(present_programs(), |cluster, _| {
+        let admit = |host: &Host, link: &str| {
+            let rules = format!("iifname \"{link}\" accept; oifname \"{link}\" accept;");
+            let chain = format!("chain out {{ type filter hook forward priority 0; policy drop; {rules} }}");
+            host.namespace
+                .sh(&format!("nft 'table inet own; delete table inet own; table inet own {{ {chain}; }}'"))
+                .unwrap();
+        };
+        admit(&cluster.hosts[1], "gossipdtun0");
+        start_mesh(cluster);
+        for host in &cluster.hosts {
+            wait_for_status(host, "'inet own' name gossipdtun0");
+        }
+        assert!(is_readable(cluster));
+
+        admit(&cluster.hosts[1], "gossipd*");
+        wait_for_encryption(cluster);
+        assert!(!is_readable(cluster));
+
+        // Such rules do not bring plain traffic back.
+        admit(&cluster.hosts[1], "gossipdtun0");
+        restart(&mut cluster.hosts[1], &[]);
+        follow_finding(cluster, "'inet own out'");
+    });
 }
 
 #[test]

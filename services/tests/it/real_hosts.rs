@@ -69,7 +69,7 @@ pub(crate) fn wait_for_end_of_finding(host: &Host, text: &str) {
 
 /// Requests through the first host fail, until the command of the second host's finding has run.
 #[track_caller]
-fn follow_finding(cluster: &Cluster, text: &str) {
+pub(crate) fn follow_finding(cluster: &Cluster, text: &str) {
     let host = &cluster.hosts[1];
     let remedy = wait_for(text, || {
         // Several requests, as the agent counts packets.

@@ -43,19 +43,20 @@ impl Gateway<'_> {
 
     /// Why its pairs are plain. `place`: `here` or `there`.
     fn obstacle(self, place: &str) -> Option<String> {
+        let blockage = self.0.labels.get(BLOCKED_LABEL).map(|text| format!("{place}: {text}"));
         Some(match self.offer() {
             None => format!("the services agent {place} is older than 0.12.0, or has --encrypted"),
             Some(TunnelOffer::Off) => format!("the services agent {place} has --plain-tunnels"),
-            Some(TunnelOffer::Unavailable) => format!("the kernel {place} has no WireGuard"),
+            Some(TunnelOffer::Unavailable) => {
+                blockage.unwrap_or_else(|| format!("the kernel {place} has no WireGuard"))
+            }
             Some(TunnelOffer::PortInUse) => {
                 format!("another program {place} has a UDP port that encryption needs, by default 4788 or 4791")
             }
             Some(TunnelOffer::SmallMtu) => {
                 format!("the MTU {place} is too small: an encrypted tunnel would not carry packets of 1280 bytes")
             }
-            Some(TunnelOffer::Kernel | TunnelOffer::Userspace) => {
-                format!("{place}: {}", self.0.labels.get(BLOCKED_LABEL)?)
-            }
+            Some(TunnelOffer::Kernel | TunnelOffer::Userspace) => blockage?,
         })
     }
 }
