@@ -19,9 +19,9 @@ mod recipes;
 mod sidecar;
 mod verdict;
 
-use std::mem;
 use std::path::Path;
 use std::time::{Instant, SystemTime};
+use std::{fs, mem};
 
 use testkit::packages::{BOTH, Packages};
 use testkit::turn::Turn;
@@ -210,6 +210,10 @@ fn site_survives_each_event_on_each_machine_and_only_failures_trigger_alerts() {
     let _turn = Turn::take();
     let present = Packages::present(present_programs(), BOTH);
     let released = selected.contains(&"upgrade").then(|| Packages::released(&released));
+    if let Some(released) = &released {
+        // The tutorial shows what today's script prints and asks.
+        fs::copy(present.folder().join("install.sh"), released.folder().join("install.sh")).unwrap();
+    }
 
     let dir = tempfile::tempdir().unwrap();
     let switch = hosts::switch().unwrap();
