@@ -245,6 +245,8 @@ fn recipes_work_as_printed() {
     cluster.back_up_and_migrate();
     cluster.deploy_from_ci();
     cluster.wait_for_subject("pg_dump is down");
+    // A dump that exits before the agent has seen it run is a finding, and the last recipe expects none.
+    cluster.run(1, "docker service rm pg_dump");
     cluster.start_nightly_job();
     for heading in ["Rotate a secret", "Change a config file", "Limit the size of logs", "See the CPU and memory"] {
         cluster.follow(recipe(heading));
