@@ -148,6 +148,12 @@ fn one_node() -> Node {
     start_cluster(&["a"]).remove(0)
 }
 
+/// Waits until the endpoints of the notifiers have a text.
+#[track_caller]
+fn wait_for_post(node: &Node, text: &str) {
+    wait_for(text, || Some(node.get("/v1/endpoints").body).filter(|all| !all.contains(text)).map_or(Ok(()), Err));
+}
+
 #[test]
 fn command_gets_a_trouble_and_its_end_as_json_and_in_variables() {
     let node = one_node();
@@ -278,7 +284,8 @@ fn test_sends_one_message_now_and_ends_with_the_result() {
 fn second_notifier_of_a_node_with_the_same_name_ends_the_first_one() {
     let node = one_node();
     let mut first = Running::start(&mut notifier(&node, &[], "true"));
-    wait_for_output(&node, &["endpoint", "ls"], "notify.ops");
+    wait_for_post(&node, "notify.ops");
+    assert!(!node.ctl(&["endpoint", "ls"]).ok().contains("notify.ops"));
     let _second = Running::start(&mut notifier(&node, &[], "true"));
     assert_eq!(wait_for("the first to end", || first.0.try_wait().unwrap().ok_or_else(String::new)).code(), Some(1));
 }
@@ -300,7 +307,7 @@ fn upgrade_repeats_no_alert_and_resolves_each(earlier: &Path) {
     let first = Running::start(&mut notifier(&nodes[0], &[], &script));
     let alert = wait_for_messages(&file, 1).remove(0);
     assert_eq!(alert["subject"], "ops: node c is down; service ledger is down; service queue is gone");
-    wait_for_output(&nodes[1], &["endpoint", "ls", "--format", "json"], r#"\"messages\":1"#);
+    wait_for_post(&nodes[1], r#"\"messages\":1"#);
 
     nodes[0].set_programs(present);
     nodes[0].terminate_and_restart();
@@ -549,7 +556,7 @@ fn night_of_five_daemons_and_three_notifiers_gives_one_true_message_for_each_inc
     night.hears("queue is started", &[("swarm1", "service queue is up again")]);
     // A sender that dies before the others have its post leaves them in doubt, and they send the message again.
     for place in [1, 3] {
-        wait_for_output(&fleet.hosts[place].node, &["endpoint", "ls", "--format", "json"], r#"\"messages\":2"#);
+        wait_for_post(&fleet.hosts[place].node, r#"\"messages\":2"#);
     }
 
     fleet.set_link(0, "down");

@@ -50,7 +50,7 @@ impl Pager {
 fn wait_for_post(node: &Node, text: &str) {
     let id = node.id();
     wait_for(&format!("{text} in the post"), || {
-        let all: Vec<Value> = serde_json::from_str(&node.ctl(&["endpoint", "ls", "--format", "json"]).ok()).unwrap();
+        let all: Vec<Value> = serde_json::from_value(node.get("/v1/endpoints").json()["endpoints"].take()).unwrap();
         let own = all.iter().find(|endpoint| endpoint["node"] == *id && endpoint["task"] == "notify.ops");
         let post = own.map(Value::to_string).unwrap_or_default();
         let fits = text.strip_prefix('!').map_or_else(|| post.contains(text), |text| !post.contains(text));

@@ -77,7 +77,7 @@ fn failed_tag_is_not_judged_yet_after_a_restart_of_the_observer() {
 #[test]
 fn tag_that_is_drained_disabled_or_removed_is_not_down_beside_a_failing_standby() {
     let (nodes, _servers) = database();
-    assert_eq!(nodes[0].ctl(&["node", "drain", "b"]).code, 0);
+    assert_eq!(nodes[0].ctl(&["node", "drain", "--force", "b"]).code, 0);
     wait_for_primary(&nodes[0], Some(RegisteredState::Drained));
     assert_eq!(nodes[0].ctl(&["node", "activate", "b"]).code, 0);
     disable(&nodes[1], &["primary"]);

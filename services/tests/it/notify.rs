@@ -12,6 +12,10 @@ use crate::skip::skip;
 
 const SLEEP: &str = "/bin/busybox sleep 10000";
 
+fn wait_for_post(machine: &Machine<'_>, text: &str) {
+    machine.wait_for_text(&format!("curl -s --unix-socket {} http://gossipd/v1/endpoints", machine.host.socket()), text);
+}
+
 /// A notifier with warnings, which appends each subject to a file.
 fn start_notifier(machine: &Machine<'_>) -> Running {
     let host = machine.host;
@@ -19,7 +23,7 @@ fn start_notifier(machine: &Machine<'_>) -> Running {
     let script = format!(r#"echo "${{GOSSIPD_SUBJECT#ops: }}" >>{}"#, file.display());
     let words = [&program, "--socket", &socket, "notify", "--warnings", "ops", "--", "sh", "-c", &script];
     let notifier = Running::start(&host.namespace, &host.log("notify.log"), &words, &[]);
-    machine.wait_for_text("gossipctl endpoint ls", "notify.ops");
+    wait_for_post(machine, "notify.ops");
     notifier
 }
 
@@ -82,7 +86,7 @@ fn planned_work_gives_no_message_and_each_later_outage_gives_one() {
 
     // A reboot, which takes so long that the service is down.
     machines[1].announce_shutdown();
-    machines[0].wait_for_text("gossipctl endpoint ls --format json", "shutdowns");
+    wait_for_post(&machines[0], "shutdowns");
     machines[1].power_off();
     machines[0].wait_for_text("gossipctl status --format json | tr -d ' '", r#""state":"down""#);
     thread::sleep(Duration::from_secs(15));
