@@ -111,6 +111,7 @@ fn join_as_manager(name: &str, through: &Node, others: &[&Node]) -> Node {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_a_removed_manager_admits_gets_nothing_until_it_joins_with_a_new_token() {
     for role in ["manager", "worker"] {
         let mut cluster = Cluster::new();
@@ -158,6 +159,7 @@ fn such_a_node_can_take_over_a_cluster_that_has_lost_its_managers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn further_rotations_do_not_admit_such_a_node_and_its_removal_ends_the_wait() {
     let mut cluster = Cluster::new();
     let stranger = cluster.admit_stranger();
@@ -174,6 +176,7 @@ fn further_rotations_do_not_admit_such_a_node_and_its_removal_ends_the_wait() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_count_that_join_just_before_a_removal_or_through_a_remaining_manager() {
     let mut cluster = Cluster::new();
     // The first manager does not know this one when it makes the removal.

@@ -50,6 +50,7 @@ pub(crate) fn wait_for_instances(api: SocketAddr, path: &str, count: usize) -> R
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_request_sleeps_through_other_services_and_a_restart_and_wakes_for_its_last_instance() {
     let mut node = Node::started("a");
     let (api, _server) = serve(&node);

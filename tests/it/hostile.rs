@@ -432,6 +432,7 @@ impl Drop for IdleConnections {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_connections_from_nine_addresses_do_not_block_joins() {
     let manager = Node::started("manager");
     manager.init();

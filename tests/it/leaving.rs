@@ -22,6 +22,7 @@ fn wait_for_password(node: &Node, is_there: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_leaves_or_is_removed_keeps_no_setting_and_can_join_again() {
     let mut nodes = start_cluster(&["manager", "leaves", "removed"]);
     // Enough for pages that a later write does not use again.

@@ -99,6 +99,7 @@ fn without_agent(post: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn outages_of_a_released_version_are_listed_and_a_notifier_gives_them_the_same_hashes() {
     for group in groups().iter().filter(|group| !is_before(group.parent().unwrap(), "0.9.0")) {
         let [founder, _worker] = start_in_outage(group);

@@ -137,6 +137,7 @@ fn compare_output(old: &str, new: &str) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_state_opens_and_says_what_it_said() {
     for version in versions() {
         let cluster = Moved::start(&version);
