@@ -8,6 +8,7 @@ use gossipd::wire::endpoint_delta::{Body, Change, Scope};
 use gossipd_core::reserved::WATCH_LABEL;
 
 use super::World;
+use super::deploys::DEPLOYED;
 use super::endpoint_writes::{own_scopes, without_health};
 use super::host::HostId;
 use super::node_under_test::NodeUnderTest;
@@ -15,9 +16,11 @@ use super::oracle::lives::{Owner, Revival, Sighting};
 use super::oracle::observed_endpoints::{RecordKey, TableId, hash_of};
 use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 
-/// All endpoints of services have a check or a lease, or a watched port. The first writes of the daemon withdraw the last kind.
+/// Except for that of the deploys, each endpoint of a service has a check or a lease, or a watched port. The first writes of the
+/// daemon withdraw the last kind.
 fn is_watched(endpoint: &Endpoint) -> bool {
-    endpoint.service.is_some() && !endpoint.labels.contains_key(WATCH_LABEL)
+    endpoint.service.as_ref().is_some_and(|service| service.name != DEPLOYED)
+        && !endpoint.labels.contains_key(WATCH_LABEL)
 }
 
 /// The state that a stored endpoint must have after a start, if that is another state.

@@ -13,6 +13,8 @@ use super::promises::deadlines::DEPLOY_US;
 use super::rare_states::Rare;
 use crate::scenario::write_workload::endpoint_id;
 
+/// The name of the service. Nothing checks its health.
+pub(super) const DEPLOYED: &str = "deployed";
 /// Time between two steps.
 const STEP_US: u64 = 20_000;
 /// The time for which a server is out of use.
@@ -28,7 +30,7 @@ pub(super) fn mark_ids() -> impl Iterator<Item = EndpointId> {
 }
 
 fn set(host: HostId, state: EndpointState) -> Write {
-    let name = "deployed".to_owned();
+    let name = DEPLOYED.to_owned();
     let [_, _, high, low] = u32::try_from(host.index()).unwrap_or_default().to_be_bytes();
     let endpoint = Endpoint {
         service: Some(Service { id: name.clone(), name, vip_v4: None, vip_v6: None }),
