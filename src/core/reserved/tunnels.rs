@@ -17,7 +17,7 @@ pub enum TunnelOffer {
     Userspace,
     /// Its agent has `--plain-tunnels`.
     Off,
-    /// It has no WireGuard.
+    /// It has no WireGuard, or its firewall would drop the packets of the devices inside the tunnel.
     Unavailable,
     /// Another program has a UDP port of the devices inside the tunnel.
     PortInUse,
