@@ -13,7 +13,8 @@ use crate::skip::skip;
 const SLEEP: &str = "/bin/busybox sleep 10000";
 
 fn wait_for_post(machine: &Machine<'_>, text: &str) {
-    machine.wait_for_text(&format!("curl -s --unix-socket {} http://gossipd/v1/endpoints", machine.host.socket()), text);
+    machine
+        .wait_for_text(&format!("curl -s --unix-socket {} http://gossipd/v1/endpoints", machine.host.socket()), text);
 }
 
 /// A notifier with warnings, which appends each subject to a file.
