@@ -15,7 +15,7 @@ use gossipd_core::driver::{Driver, OwnEndpoint, Terms};
 use gossipd_core::health::{self, CHECK_INTERVAL_DEFAULT, Event, Health, Rhythm, SilentPort, Source, State};
 use gossipd_core::listeners::Listeners;
 use gossipd_core::node::{Node, Write};
-use gossipd_core::record::network::{Endpoint, EndpointId, EndpointState, NetworkId, Protocol};
+use gossipd_core::record::network::{Endpoint, EndpointId, EndpointName, EndpointState, NetworkId, Protocol};
 use gossipd_core::reserved::{FILE_LABEL, Failure, IDLE_TASK, Mark, is_held};
 use gossipd_core::traffic::is_only_silent;
 use nix::errno::Errno;
@@ -23,7 +23,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::agent::blocking::off_thread;
-use crate::agent::endpoints::writes::{drafted, id_of_task};
 use crate::agent::mutex::lock;
 use crate::agent::net::addresses::{InterfaceAddr, interface_addrs, is_local};
 use crate::agent::own_endpoints::{self, Own, Updates};
@@ -272,9 +271,11 @@ fn is_passing(error: &io::Error) -> bool {
 async fn tell_idle(core: &CoreHandle, idle: Vec<EndpointId>) {
     let work = move |driver: &mut Driver<_>, now| {
         let node = driver.node();
-        let id = id_of_task(node.identity().id, NetworkId::HOST, IDLE_TASK);
+        // A node has one such mark.
+        let owner = node.identity().id;
+        let id = EndpointId::from_bytes(*owner.as_bytes());
         let wanted = (!idle.is_empty()).then(|| Mark { idle, ..Mark::default() }.carrier(IDLE_TASK.to_owned()));
-        if drafted(node, NetworkId::HOST, id) != wanted {
+        if node.drafted().endpoint(EndpointName { network: NetworkId::HOST, owner, id }) != wanted {
             let write = Write::Set { network: NetworkId::HOST, endpoints: vec![(id, wanted)] };
             let _ = driver.write(now, write, Terms::Plain, oneshot::channel().0);
         }
