@@ -26,8 +26,11 @@ fn specs(node: &Node) -> Vec<SpecEntry> {
     serde_json::from_str::<Specs>(&node.get("/v1/specs").body).unwrap().specs
 }
 
+/// Without notes and marks, which only the released version lists unasked.
 fn endpoints(node: &Node) -> Vec<Endpoint> {
-    serde_json::from_str::<Endpoints>(&node.get("/v1/endpoints").body).unwrap().endpoints
+    let mut listed = serde_json::from_str::<Endpoints>(&node.get("/v1/endpoints").body).unwrap().endpoints;
+    listed.retain(|endpoint| !endpoint.is_bookkeeping());
+    listed
 }
 
 /// What nodes tell of each other, apart from what each of them measures.
