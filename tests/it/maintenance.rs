@@ -81,7 +81,7 @@ fn haproxy_gets_a_change_that_comes_during_its_reload() {
         let text = fs::read_to_string(nodes[0].dir().join("rendered.cfg")).unwrap();
         if text.contains("three") { Err(text) } else { Ok(()) }
     });
-    nodes[1].ctl(&["endpoint", "disable", "--wait=60s", "web"]).ok();
+    nodes[1].ctl(&["endpoint", "disable", "--force", "--wait=60s", "web"]).ok();
     assert_eq!(proxy.servers(), ["one"]);
 }
 
