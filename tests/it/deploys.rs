@@ -310,6 +310,37 @@ fn stop(mut holder: Running) {
 
 #[test]
 #[ignore = "slow"]
+fn command_keeps_waiting_while_its_server_restarts_or_its_node_is_down() {
+    let nodes = start_cluster(&["one", "two"]);
+    let _other = Server::registered(&nodes[0], "web");
+    let server = Server::start(&nodes[1]);
+    let mut holder = hold(&nodes[1], &server);
+    server.wait_until_watched(&nodes[1]);
+    nodes[0].ctl(&DISABLE).ok();
+
+    let commands: [(_, &[_]); 3] =
+        [(1, &DISABLE), (1, &["endpoint", "disable", "--all"]), (0, &["node", "drain", "two"])];
+    let mut waiting = commands.map(|(at, command)| Waiting::start(&nodes[at], command, "on one (disabled)"));
+    let expect_waiting = |waiting: &mut [Waiting]| {
+        // Each command looks at least once in this time.
+        thread::sleep(Duration::from_secs(3));
+        assert!(waiting.iter_mut().all(|command| command.process.0.try_wait().unwrap().is_none()));
+    };
+    stop(holder);
+    expect_waiting(&mut waiting);
+    holder = hold(&nodes[1], &server);
+    server.wait_until_watched(&nodes[1]);
+
+    let two = nodes[1].id();
+    nodes[1].signal(Signal::SIGSTOP);
+    wait_for_status(&nodes[0], &two, Status::Down);
+    expect_waiting(&mut waiting[2..]);
+    nodes[1].signal(Signal::SIGCONT);
+    drop(holder);
+}
+
+#[test]
+#[ignore = "slow"]
 fn endpoint_that_vanishes_during_its_restart_still_counts_and_is_awaited() {
     let nodes = start_cluster(&["one", "two"]);
     let _other = Server::registered(&nodes[0], "web");

@@ -16,6 +16,7 @@ use crate::reserved::{
     Feature, IDLE_TASK, Mark, Note, NoteReason, Programs, is_covered_by_all, is_held, is_monitored, is_registered,
 };
 use crate::traffic::Offer;
+use crate::wire::endpoint_delta::Body;
 
 /// Up to so many services, looking for their names in the bytes of a record is cheaper than decoding it.
 const SEARCHED_MAX: usize = 8;
@@ -60,6 +61,18 @@ impl Leaving {
 /// The service of an endpoint whose loss counts.
 pub(super) fn monitored_service(endpoint: &Endpoint) -> Option<&str> {
     endpoint.service.as_ref().filter(|_| is_monitored(&endpoint.labels)).map(|service| service.name.as_str())
+}
+
+/// Endpoints that a command takes, as it has last seen them.
+pub(super) type Taken = BTreeMap<EndpointName, Endpoint>;
+
+/// These records, with the `restarting` endpoints in place of theirs.
+fn decoded<'a>(
+    records: impl Iterator<Item = (EndpointName, &'a Body)>,
+    restarting: &Taken,
+) -> impl Iterator<Item = (EndpointName, Endpoint)> {
+    let others = records.filter(|(name, _)| !restarting.contains_key(name));
+    others.filter_map(|(name, body)| Some((name, body.endpoint().ok()?))).chain(restarting.clone())
 }
 
 /// What keeps a node from serving.
@@ -110,6 +123,15 @@ impl Books {
         self.marks.iter().filter(|(owner, mark, _)| covers(owner, mark)).map(|(.., level)| *level).min()
     }
 
+    /// The taken endpoints whose command restarts, as unhealthy ones. It disables and removes its endpoint, and leaves no note.
+    fn restarting(&self, node: &Node, taken: &Taken) -> Taken {
+        let is_noted =
+            |name: EndpointName| self.notes.iter().any(|(owner, note)| (*owner, note.id) == (name.owner, name.id));
+        let is_out = |name| node.endpoints().endpoint(name).is_none_or(|now| now.state == EndpointState::Disabled);
+        let out = taken.iter().filter(|(name, last)| is_held(&last.labels) && is_out(**name) && !is_noted(**name));
+        out.map(|(name, last)| (*name, Endpoint { state: EndpointState::Unhealthy, ..last.clone() })).collect()
+    }
+
     fn is_idle(&self, name: EndpointName) -> bool {
         self.marks.iter().any(|(owner, mark, _)| *owner == name.owner && mark.idle.contains(&name.id))
     }
@@ -126,19 +148,24 @@ impl Census {
     /// Also updates what the command remembers of its wait.
     pub(super) fn take(node: &Node, served: &Served, turn: &mut Turn, now: Now) -> Self {
         let (me, tables) = (node.identity().id, node.endpoints());
+        let books = Books::read(node, turn);
+        let before = std::mem::take(&mut turn.taken);
+        let restarting = books.restarting(node, &before);
+        let own = turn.leaving.nodes(me).into_iter().flat_map(|owner| tables.endpoints_of(owner));
         let mut services = BTreeMap::new();
-        for (name, body) in turn.leaving.nodes(me).into_iter().flat_map(|owner| tables.endpoints_of(owner)) {
-            let Ok(endpoint) = body.endpoint() else { continue };
+        for (name, endpoint) in decoded(own, &restarting) {
             if endpoint.state != EndpointState::Disabled && turn.leaving.includes(me, name, &endpoint) {
                 services.extend(monitored_service(&endpoint).map(|service| (service.to_owned(), Service::new())));
             }
         }
 
         let mut census = Self { services, is_drain: matches!(turn.leaving, Leaving::Nodes(_)) };
-        let taken_before = std::mem::take(&mut turn.taken);
         if !census.services.is_empty() {
-            let books = Books::read(node, turn);
-            census.add_endpoints(node, &books, turn, &taken_before);
+            let names: Vec<_> = census.services.keys().cloned().collect();
+            let all = tables.networks().flat_map(|network| tables.endpoints(network));
+            let all =
+                all.filter(|(_, body)| names.len() > SEARCHED_MAX || names.iter().any(|name| body.may_have(name)));
+            census.add_endpoints(node, decoded(all, &restarting), &books, turn, &before);
             census.add_absent(node, &books, served, turn, now);
         }
         census
@@ -156,14 +183,17 @@ impl Census {
         service.get_mut(&id)
     }
 
-    fn add_endpoints(&mut self, node: &Node, books: &Books, turn: &mut Turn, taken_before: &BTreeSet<EndpointName>) {
-        let (me, tables) = (node.identity().id, node.endpoints());
+    fn add_endpoints(
+        &mut self,
+        node: &Node,
+        endpoints: impl Iterator<Item = (EndpointName, Endpoint)>,
+        books: &Books,
+        turn: &mut Turn,
+        taken_before: &Taken,
+    ) {
+        let me = node.identity().id;
         let own_nodes = turn.leaving.nodes(me);
-        for (name, body) in tables.networks().flat_map(|network| tables.endpoints(network)) {
-            if self.services.len() <= SEARCHED_MAX && !self.services.keys().any(|service| body.may_have(service)) {
-                continue;
-            }
-            let Ok(endpoint) = body.endpoint() else { continue };
+        for (name, endpoint) in endpoints {
             let Some(service) = &endpoint.service else { continue };
             let Some(part) = self.part(node, &service.name, name.owner) else { continue };
 
@@ -174,11 +204,13 @@ impl Census {
                 EndpointState::Disabled => Some(Away::Disabled),
             };
             let is_leaving = turn.leaving.includes(me, name, &endpoint);
-            let still_waits = taken_before.contains(&name)
+            // Only an operator's decision ends the wait. After a fault, the endpoint may serve again a second later.
+            let still_waits = taken_before.contains_key(&name)
                 && endpoint.state != EndpointState::Disabled
-                && matches!(part.away, None | Some(Away::Unreachable));
+                && part.away != Some(Away::Drained)
+                && (part.away, name.owner) != (Some(Away::ShuttingDown), me);
             let is_taken = is_leaving && is_monitored(&endpoint.labels) && (is_usable || still_waits);
-            turn.taken.extend(is_taken.then_some(name));
+            turn.taken.extend(is_taken.then(|| (name, endpoint.clone())));
 
             part.is_holder |= is_monitored(&endpoint.labels);
             if is_monitored(&endpoint.labels) && (is_held(&endpoint.labels) || !is_registered(&endpoint.labels)) {

@@ -19,8 +19,8 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use self::census::Census;
 pub use self::census::Leaving;
+use self::census::{Census, Taken};
 use self::rule::Marks;
 pub use self::rule::{Away, Need, Shortage};
 pub use self::served::{Recalled, Served};
@@ -87,7 +87,7 @@ pub struct Turn {
     /// The id of the endpoint with its mark.
     mark: EndpointId,
     /// The endpoints that it takes and that have served during its wait. A member of a quorum fails its check when another one goes.
-    taken: BTreeSet<EndpointName>,
+    taken: Taken,
     /// The nodes that have had a service during its wait. The endpoint of a program vanishes while that program restarts.
     holders: BTreeSet<(String, NodeId)>,
     questions: Option<Questions>,
@@ -96,7 +96,7 @@ pub struct Turn {
 impl Turn {
     /// `mark` has to be random.
     pub const fn new(leaving: Leaving, mark: EndpointId) -> Self {
-        Self { leaving, mark, taken: BTreeSet::new(), holders: BTreeSet::new(), questions: None }
+        Self { leaving, mark, taken: Taken::new(), holders: BTreeSet::new(), questions: None }
     }
 
     /// One round of the steps in the module's header.
