@@ -105,6 +105,9 @@ fn enable_all_waits_for_the_ports_that_were_usable() {
     assert_eq!(node.ctl(&["endpoint", "disable", "--all"]).stdout, "primary\nreplica\n");
 
     drop(server);
+    // The repeated deploy of a broken release fails again.
+    fails(&node, &with(&["endpoint", "enable", "--all"], &SOON), &["primary is not usable"]);
+    assert_eq!(node.ctl(&["endpoint", "disable", "--all"]).code, 0);
     let enable = Waiting::start(&node, &["endpoint", "enable", "--all"], "primary to become usable");
     let _server = listen(replica);
     enable.succeeds();

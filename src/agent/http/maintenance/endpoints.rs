@@ -167,11 +167,13 @@ fn writes(changes: impl IntoIterator<Item = (OwnEndpoint, Option<Endpoint>)>) ->
 
 /// Disables endpoints. Notes what `--all` takes, and the endpoints that vanish while their command restarts. Any other endpoint loses
 /// an earlier note, so that `enable --all` leaves it disabled.
-fn disabling(found: &Endpoints, is_all: bool) -> Vec<Write> {
+fn disabling(found: &Endpoints, earlier: &BTreeMap<EndpointName, Note>, is_all: bool) -> Vec<Write> {
     let mut changes = Vec::new();
     for (name, endpoint) in found {
         let reason = if is_all { NoteReason::All } else { NoteReason::Disable };
-        if let Some(note) = Note::about(key(name), endpoint, reason) {
+        if let Some(mut note) = Note::about(key(name), endpoint, reason) {
+            // What has not returned from the last maintenance is still expected back.
+            note.was_unhealthy &= earlier.get(name).is_none_or(|earlier| earlier.was_unhealthy);
             let is_kept = is_all || is_held(&endpoint.labels) && is_monitored(&endpoint.labels);
             let id = id_of_task(name.owner, NetworkId::HOST, &note.own_task());
             changes.push(((NetworkId::HOST, id), is_kept.then(|| note.carrier())));
@@ -205,7 +207,7 @@ pub(super) async fn disable(job: &mut Job, request: &MaintenanceRequest) -> Resu
         // A second `disable --all` changes nothing, and has to wait all the same.
         let earlier = own.iter().filter(|(_, endpoint)| asked.all && is_covered_by_all(endpoint));
         let subject = Subject::of(selection.found.iter().chain(earlier));
-        (disabling(&selection.found, asked.all), (selection, subject))
+        (disabling(&selection.found, &notes_of(&own), asked.all), (selection, subject))
     });
     let (mut selection, subject) = change.await?;
     if !selection.found.is_empty() {
