@@ -41,7 +41,9 @@ const fn state(away: Away) -> &'static str {
 }
 
 fn remedy(service: &str, need: &Need, host: &str, away: Away) -> String {
-    let give_up = format!("or give it up there with 'gossipctl endpoint rm --service {service}'");
+    // A node that lacks a port or a tag may serve with its other endpoints.
+    let which = if matches!(need, Need::Nodes { .. }) { format!("--service {service}") } else { "ENDPOINT".to_owned() };
+    let give_up = format!("or give it up there with 'gossipctl endpoint rm {which}'");
     match away {
         Away::Marked => format!("try again when the maintenance of {host} is over"),
         Away::Down => format!("start {host}, or remove it for good with 'gossipctl node rm {host}' on a manager"),
