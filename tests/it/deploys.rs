@@ -286,16 +286,17 @@ fn mark_of_a_killed_command_expires() {
     let mut by_id: Vec<_> = nodes.iter().collect();
     by_id.sort_by_key(|node| node.self_info().id);
     let [low, high] = by_id[..] else { unreachable!() };
-    let mark = json!({"nodes": [high.id()]}).to_string();
-    let rival = json!({"set": [{"task": "gossipd-turn.1", "state": "disabled", "labels": {"gossipd.turn": mark}}], "wait": "30s"});
-    assert_eq!(high.post("/v1/networks/host/endpoints", &rival.to_string()).status, 200);
-    let waiting = Waiting::start(low, &DISABLE, "a turn");
+    // A stuck proxy makes the rival keep its mark.
+    let render = proxy(low, &[]);
+    kill(Pid::from_raw(render.0.id().cast_signed()), Signal::SIGSTOP).unwrap();
+    let rival = Waiting::start(high, &["endpoint", "disable", "--all"], "their proxies");
+    high.ctl(&with(&ENABLE, &["--detach"])).ok();
+    let waiting = Waiting::start(low, &DISABLE, "(about to go)");
     assert_eq!(state(low, "web"), "enabled");
     assert!(low.get("/v1/endpoints?node=self&bookkeeping=true").body.contains("gossipd.turn"));
 
-    drop(waiting);
-    assert_eq!(high.post("/v1/endpoints/gossipd-turn.1/remove", "{}").status, 200);
-    high.ctl(&DISABLE).ok();
+    drop((waiting, rival));
+    high.ctl(&with(&DISABLE, &["--detach"])).ok();
 }
 
 /// `endpoint add --` for a server that the test runs.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::process::Command;
 
 use gossipd::api::{MaintenanceAction, MaintenanceLine, MaintenanceRequest};
 use gossipd::client::{Client, Update, WatchOptions};
@@ -13,8 +14,8 @@ use serde_json::json;
 use crate::consul::{serve, wait_for_instances};
 use crate::deploys::{DISABLE, ENABLE, Waiting, fails, proxy, web_cluster, with};
 use crate::harness::{
-    Node, Running, form_cluster, free_port, problem, start_cluster, start_cluster_on_fixed_ports, wait_for,
-    wait_for_output, wait_for_status,
+    Node, Running, form_cluster, free_port, present_programs, problem, start_cluster, start_cluster_on_fixed_ports,
+    wait_for, wait_for_output, wait_for_status,
 };
 use crate::port_watch::{Server, state, wait_for_state};
 use crate::released_programs::released_programs;
@@ -264,6 +265,18 @@ fn released_version_takes_turns_with_this_one() {
         nodes[1 - first].ctl(&ENABLE).ok();
     }
     wait_for_output(&nodes[1], &["status"], "Findings: none");
+
+    // Neither gossipctl can take a turn through the other version's daemon.
+    let mixed = [(&*released, "only the daemon writes marks"), (present_programs(), "older than this gossipctl")];
+    for (node, (programs, text)) in nodes.iter().zip(mixed) {
+        let output =
+            Command::new(programs.join("gossipctl")).arg("--socket").arg(node.socket()).args(DISABLE).output().unwrap();
+        assert!(
+            output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains(text),
+            "{output:?}"
+        );
+        assert_eq!(state(node, "web"), "enabled");
+    }
 }
 
 #[test]

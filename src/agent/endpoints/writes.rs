@@ -15,7 +15,7 @@ use gossipd_core::health::{Event, Health, Source};
 use gossipd_core::node::{Node, Write};
 use gossipd_core::record::NodeId;
 use gossipd_core::record::network::{Cidr, Endpoint, EndpointId, EndpointName, EndpointState, NetworkError, NetworkId};
-use gossipd_core::reserved::Failure;
+use gossipd_core::reserved::{Failure, is_bookkeeping};
 use gossipd_core::wire::endpoint_delta::VersionRef;
 
 use super::references::{Prefer, derive_id, find_endpoint, find_network, hostname, network_title, not_attached};
@@ -144,6 +144,11 @@ fn with_ids(
     let mut out = BTreeMap::new();
     for spec in specs {
         let (id, endpoint) = parse_endpoint(spec)?;
+        if is_bookkeeping(&endpoint) {
+            return Err(ProblemKind::BadRequest.problem(
+                "only the daemon writes marks and notes; use POST /v1/maintenance, or the gossipctl of this daemon's version",
+            ));
+        }
         let id = match (id, &endpoint.task) {
             (Some(id), _) => id,
             (None, Some(task)) => id_of_task(me, network, task),

@@ -8,10 +8,10 @@ use clap::Args;
 use gossipd::cli::table::printable;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::api::{MAINTENANCE_TIMEOUT_MAX, MaintenanceLine, MaintenanceRequest};
+use crate::api::{MAINTENANCE_TIMEOUT_MAX, MaintenanceLine, MaintenanceRequest, ProblemKind};
 use crate::client::{Client, ClientError};
 use crate::options::{reject_duration_as_name, wait};
-use crate::output::{Failure, Outcome};
+use crate::output::{Exit, Failure, Outcome};
 
 /// A shorter wait prints nothing, and a longer one at most one line in this time.
 const QUIET: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ impl PatienceArgs {
                 matches!(error, ClientError::Connect { .. } | ClientError::Disconnected(_)) && !request.force;
             let left = limit.map(|limit| Duration::from_secs(limit.saturating_sub(began.elapsed()).as_secs()));
             if !is_passing || printer.heard.elapsed() > RESTART_WAIT || left.is_some_and(|left| left.is_zero()) {
-                printer.outcome.failures.push(error.into());
+                printer.outcome.failures.push(failure(error));
                 return Ok(printer.outcome);
             }
 
@@ -87,6 +87,17 @@ impl PatienceArgs {
             printer.print();
             sleep(RETRY_INTERVAL).await;
         }
+    }
+}
+
+/// Why a request has got no last line. Unknown names are in that line, so here only the route can be unknown.
+fn failure(error: ClientError) -> Failure {
+    match error {
+        ClientError::Disconnected(why) => Failure::new(Exit::Unreachable, why),
+        ClientError::Problem(problem) if problem.known_kind() == Some(ProblemKind::NotFound) => {
+            Failure::new(Exit::Failed, "the running gossipd is older than this gossipctl; upgrade and restart it")
+        }
+        other => other.into(),
     }
 }
 
