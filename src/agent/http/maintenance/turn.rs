@@ -1,17 +1,22 @@
 //! Carries out the steps of a [`Turn`].
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use gossipd_client::api::{MaintenanceRequest, Problem, ProblemKind};
 use gossipd_core::ca::random;
-use gossipd_core::driver::turn::{Leaving, Losses, MARK_GRACE, Step, Turn};
+use gossipd_core::driver::turn::{Leaving, Losses, MARK_GRACE, Obstacle, Step, Turn};
 use gossipd_core::driver::{LeaseId, Terms};
 use gossipd_core::record::network::EndpointId;
+use tokio::time::{Instant, sleep};
 
 use super::job::Job;
 use super::words;
 use crate::agent::mutex::lock;
 use crate::agent::protocol_task::handle::CoreHandle;
+
+/// The time between two looks for answers, and how long each request waits for them at least.
+const ASKING: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
 /// The right to go on. If it is dropped after the change, the mark expires.
 pub(super) struct Held {
@@ -53,6 +58,7 @@ pub(super) async fn take(
         return Ok(Some(held));
     }
 
+    let began = Instant::now();
     loop {
         let (turn, symptoms) = (Arc::clone(&held.turn), Arc::clone(&held.core.symptoms));
         let step =
@@ -72,6 +78,11 @@ pub(super) async fn take(
                 held.has_turn = true;
                 held.losses = losses;
                 return Ok(Some(held));
+            }
+            // Even a request that may not wait has to ask the other nodes.
+            Step::Wait(Obstacle::Unconfirmed(_)) if job.left().is_zero() && began.elapsed() < ASKING.1 => {
+                sleep(ASKING.0).await;
+                continue;
             }
             Step::Wait(obstacle) => {
                 let shown = obstacle.clone();
