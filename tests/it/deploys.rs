@@ -1,17 +1,19 @@
 //! `endpoint disable`, `endpoint enable`, `node drain` and `node activate` without options: what they wait for.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{ChildStderr, Stdio};
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use std::{fs, thread};
 
+use gossipd::record::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
 use crate::harness::{
-    Node, Running, disable, drain_last_endpoint, in_parallel, squeezed, start_cluster, wait_for, wait_for_output,
+    Node, Running, disable, drain_last_endpoint, in_parallel, squeezed, start_cluster, wait_for, wait_for_output, wait_for_status,
 };
 use crate::port_watch::{Server, state, wait_for_state};
 use crate::web::WebServer;

@@ -227,7 +227,8 @@ fn disable_waits_until_a_client_of_consuls_api_has_read_the_change_and_never_fai
 
     nodes[1].ctl(&ENABLE).ok();
     wait_for_instances(api, web, 2);
-    assert_eq!(nodes[1].ctl(&with(&DISABLE, &["--timeout", "5s"])).code, 0);
+    let unread = nodes[1].ctl(&with(&DISABLE, &["--timeout", "5s"]));
+    assert!(unread.code == 0 && unread.stderr.contains("may not have read the change"), "{unread:?}");
 }
 
 #[test]

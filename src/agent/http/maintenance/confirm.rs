@@ -64,7 +64,11 @@ pub(super) async fn wait_for_readers(job: &mut Job, subject: &Subject) {
         && let Ok(question) = question(&job.membership, ServiceTag::READERS)
     {
         job.tell("the clients of Consul's API to read the change");
-        let _ = ask(job, question, READERS_WAIT.min(job.left())).await;
+        let late = ask(job, question, READERS_WAIT.min(job.left())).await.unwrap_or_default();
+        if !late.is_empty() {
+            let late = node_names(job, late).await.unwrap_or_default();
+            job.warnings.push(format!("clients of Consul's API may not have read the change yet on: {late}"));
+        }
     }
 }
 
