@@ -31,7 +31,7 @@ use redb::backends::FileBackend;
 use redb::{ReadableDatabase as _, ReadableTable as _, Table, TableDefinition, TableHandle as _, WriteTransaction};
 use ring::hmac;
 
-use super::files::{Busy, StateError, fill_with_zeros, open_no_link};
+use super::files::{Busy, StateError, open_no_link, zero_used_pages};
 use crate::agent::metrics;
 use crate::agent::mutex::lock;
 
@@ -314,11 +314,13 @@ impl Database {
         let mut database = lock(&self.database);
         *database = None;
         let replace = || -> Result<(), redb::Error> {
-            let former = open_no_link(&self.path, OpenOptions::new().write(true))?;
+            let former = open_no_link(&self.path, OpenOptions::new().read(true).write(true))?;
             // After a crash, a file of zeros or a half-made file would count as damaged. So neither has the name of the database.
             fs::remove_file(&self.path)?;
             self.path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())?;
-            fill_with_zeros(former)?;
+            zero_used_pages(&former)?;
+            // That frees its blocks for the new file.
+            drop(former);
 
             let new = self.path.with_extension("new");
             // A crash may have left one.

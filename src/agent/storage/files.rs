@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -121,6 +121,19 @@ pub(crate) fn open_no_link(path: &Path, options: &mut OpenOptions) -> io::Result
 pub(super) fn fill_with_zeros(mut file: File) -> io::Result<()> {
     let bytes = file.metadata()?.len();
     io::copy(&mut io::repeat(0).take(bytes), &mut file)?;
+    file.sync_all()
+}
+
+/// The same for a file with holes, which a full disk has no room to fill. It is open for reading, too.
+pub(super) fn zero_used_pages(file: &File) -> io::Result<()> {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let (mut page, mut at) = (ZEROS, 0);
+    while let read @ 1.. = file.read_at(&mut page, at)? {
+        if page[..read] != ZEROS[..read] {
+            file.write_all_at(&ZEROS[..read], at)?;
+        }
+        at += read as u64;
+    }
     file.sync_all()
 }
 
