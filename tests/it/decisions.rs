@@ -119,8 +119,8 @@ impl Worker<'_> {
         let id = self.host.node.id();
         match self.decision {
             Decision::Nothing => {}
-            Decision::Disable => self.ctl(&format!("endpoint disable {}", WAYS.join(" "))),
-            Decision::Drain => assert_eq!(self.manager.ctl(&["node", "drain", &id]).code, 0),
+            Decision::Disable => self.ctl(&format!("endpoint disable --force {}", WAYS.join(" "))),
+            Decision::Drain => assert_eq!(self.manager.ctl(&["node", "drain", "--force", &id]).code, 0),
             Decision::Remove => {
                 self.manager.ctl(&["node", "rm", "--force", &id]);
                 wait_not_listed(self.manager, &id);

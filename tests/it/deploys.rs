@@ -13,7 +13,8 @@ use nix::unistd::Pid;
 use serde_json::json;
 
 use crate::harness::{
-    Node, Running, disable, drain_last_endpoint, in_parallel, squeezed, start_cluster, wait_for, wait_for_output, wait_for_status,
+    Node, Running, disable, drain_last_endpoint, in_parallel, squeezed, start_cluster, wait_for, wait_for_output,
+    wait_for_status,
 };
 use crate::port_watch::{Server, state, wait_for_state};
 use crate::web::WebServer;
