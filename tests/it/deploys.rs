@@ -266,7 +266,7 @@ fn commands_that_start_together_leave_half_of_the_servers() {
             };
             assert!(in_use.fetch_sub(1, Ordering::SeqCst) > 3, "{} has left too few servers", node.name);
             // The work on the machine.
-            std::thread::sleep(std::time::Duration::from_millis(300));
+            thread::sleep(Duration::from_millis(300));
             in_use.fetch_add(1, Ordering::SeqCst);
             if is_drain {
                 nodes[0].ctl(&["node", "activate", &node.name]).ok()
