@@ -126,13 +126,15 @@ pub(super) fn fill_with_zeros(mut file: File) -> io::Result<()> {
 
 /// The same for a file with holes, which a full disk has no room to fill. It is open for reading, too.
 pub(super) fn zero_used_pages(file: &File) -> io::Result<()> {
-    const ZEROS: [u8; 4096] = [0; 4096];
-    let (mut page, mut at) = (ZEROS, 0);
-    while let read @ 1.. = file.read_at(&mut page, at)? {
-        if page[..read] != ZEROS[..read] {
-            file.write_all_at(&ZEROS[..read], at)?;
+    const PAGE: u16 = 4096;
+    let bytes = file.metadata()?.len();
+    for at in (0..bytes).step_by(PAGE.into()) {
+        let mut page = vec![0; u16::try_from(bytes - at).map_or(PAGE, |rest| rest.min(PAGE)).into()];
+        file.read_exact_at(&mut page, at)?;
+        if page.iter().any(|byte| *byte != 0) {
+            page.fill(0);
+            file.write_all_at(&page, at)?;
         }
-        at += read as u64;
     }
     file.sync_all()
 }
