@@ -306,6 +306,8 @@ fn engine_under_systemd_keeps_its_settings_stays_stopped_and_ends_after_its_task
     on_machines((2, present_programs()), prepare, |machines| {
         let [other, machine] = machines else { panic!("two machines") };
         other.host.ctl("node promote --wait swarm2");
+        // An engine that is stopped while it creates a network refuses that bridge's name for good.
+        wait_for("the agent's network", || machine.engine.try_run("network inspect gossipd"));
         machine.swarm.agent = None;
         let systemd = Systemd::start(machine, r#"{"dns": ["10.130.0.9"], "dns-opts": ["ndots:1"]}"#);
         machine.swarm.restart();
