@@ -60,8 +60,9 @@ check_glibc() {
   fi
 }
 
-cargo build --profile dist --locked --bins --package gossipd --package gossipd-services \
-  --no-default-features --features gossipd/agent,gossipd/cli "$@"
+selection='--package gossipd --package gossipd-services --no-default-features --features agent,cli'
+# shellcheck disable=SC2086 # several words
+cargo build --profile dist --locked --bins $selection "$@"
 # Apart: the simulator's features of the core must not get into the daemon.
 [ -z "$simulator" ] || cargo build --profile dist --locked --bins --package "$simulator" "$@"
 for program in gossipd gossipctl; do "$(built "$(uname -m)")/$program" generate "$stage/generated"; done
