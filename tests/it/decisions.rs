@@ -119,7 +119,7 @@ impl Worker<'_> {
         let id = self.host.node.id();
         match self.decision {
             Decision::Nothing => {}
-            Decision::Disable => self.ctl(&format!("endpoint disable --force {}", WAYS.join(" "))),
+            Decision::Disable => self.ctl(&format!("endpoint disable --force --timeout 2m {}", WAYS.join(" "))),
             Decision::Drain => assert_eq!(self.manager.ctl(&["node", "drain", "--force", &id]).code, 0),
             Decision::Remove => {
                 self.manager.ctl(&["node", "rm", "--force", &id]);

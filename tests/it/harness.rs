@@ -185,7 +185,7 @@ pub(crate) fn drain_last_endpoint(node: &Node, args: &[&str], service: &str) {
 /// Disables endpoints, even the last ones of their services. Returns stdout.
 #[track_caller]
 pub(crate) fn disable(node: &Node, args: &[&str]) -> String {
-    let output = node.ctl(&[&["endpoint", "disable", "--force"], args].concat());
+    let output = node.ctl(&[&["endpoint", "disable", "--force", "--timeout", "2m"], args].concat());
     let is_expected =
         |line: &&str| line.starts_with("Warning: these ") && line.contains(" have no usable endpoint now: ");
     assert!(output.code == 0 && output.messages().iter().all(is_expected), "{output:?}");

@@ -125,7 +125,7 @@ fn new_node_waits_for_its_programs_and_a_new_port_and_other_tasks_do_not() {
 
         // A confirmation covers what was left out.
         fs::remove_file(dir.join("hold")).unwrap();
-        second.ctl("endpoint disable --force task2");
+        second.ctl("endpoint disable --force --timeout 2m task2");
         has_port().unwrap();
         let rules = busy.namespace.sh("nft list table inet gossipd_services").unwrap();
         assert!(rules.contains(&format!("{}.3 . 80", third.subnet())), "{rules}");

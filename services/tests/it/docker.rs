@@ -71,7 +71,7 @@ fn containers_are_reached_through_every_node_beside_docker_and_ufw() {
     let load = Load { client: &cluster.client, dir, rate: 50, seconds: 4 };
     let stop = || {
         let name = engines[1].host.task_name();
-        engines[1].host.ctl(&format!("endpoint disable --force {name}"));
+        engines[1].host.ctl(&format!("endpoint disable --force --timeout 2m {name}"));
         engines[1].run(&format!("kill {name}"));
     };
     for answers in load.run(&[1, 2, 3], stop) {

@@ -166,7 +166,7 @@ fn rules_in_docker_user_count_for_clients_and_not_between_tasks() {
         start_mesh(&mut cluster);
         cluster.hosts[0].start_task();
         let [first, second] = &cluster.hosts[..] else { panic!() };
-        first.ctl("endpoint disable --force task1");
+        first.ctl("endpoint disable --force --timeout 2m task1");
         let between_tasks = || ask_at(&first.task.as_ref().unwrap().0, &format!("{}.2", second.subnet()), 80);
         assert_eq!(answer(&cluster, 1), "task2 10.130.0.9", "only the rules of the node that is asked count");
         assert!(ask_at(&cluster.client, "10.130.0.2", PORT).is_err());

@@ -22,7 +22,8 @@ use crate::agent::endpoints::references::find_network;
 use crate::agent::endpoints::writes::{find_own, id_of_task};
 
 /// The default limit of a forced `disable`. It runs in `ExecStop=`, where the reload of a proxy may wait for that same unit.
-const FORCED: Duration = Duration::from_secs(10);
+/// Debian's unit of nginx gives each such command 5 s.
+const FORCED: Duration = Duration::from_secs(4);
 
 /// The endpoints of one node, with its notes.
 pub(super) type Endpoints = BTreeMap<EndpointName, Endpoint>;

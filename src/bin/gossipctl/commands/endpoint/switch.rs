@@ -33,7 +33,7 @@ pub(crate) struct DisableArgs {
     /// All registered services of this node, until 'endpoint enable --all'
     #[arg(long, conflicts_with_all = ["endpoints", "service", "network"])]
     all: bool,
-    /// Do not wait for a turn, even if that causes an outage. Without --timeout, wait for the proxies for 10 s at most
+    /// Do not wait for a turn, even if that causes an outage. Without --timeout, wait for the proxies for 4 s at most
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]
