@@ -207,7 +207,8 @@ def clock_goes_back(lab: Lab) -> None:
     # swarm1 remembers the time of the last handshake that swarm2 has begun.
     lab.two.sh("date --set '+20 minutes'; ip link del gossipdwg0")
     eventually(lambda: lab.two.expect("ip route show dev gossipdwg0", "/24"))
-    check_cluster(lab)
+    # Not `check_cluster`: the clock is a finding.
+    eventually(lambda: lab.one.expect(fetch("far"), "page of far"))
     lab.one.sh("systemctl stop gossipd-services-api.socket gossipd-services")
     lab.two.cut_power()
 
