@@ -195,7 +195,11 @@ fn released_agent_takes_over_what_this_one_leaves_and_the_other_way() {
         cluster.hosts.iter().for_each(|host| _ = host.namespace.sh(DOCKER_CHAINS).unwrap());
         start_mesh(&mut cluster);
         let state = |host: &Host| host.namespace.sh("ip -d -4 rule; iptables -S").unwrap();
-        let before = state(&cluster.hosts[1]);
+        // The last rule comes with the route to the other node.
+        let before = wait_for("all routing rules", || {
+            let state = state(&cluster.hosts[1]);
+            if state.contains("\n4210:") { Ok(state) } else { Err(state) }
+        });
         let mut change = |programs: &Path, by_hand: &str| {
             let host = &mut cluster.hosts[1];
             host.agent = None;
