@@ -74,6 +74,18 @@ pub(crate) enum Mutant {
     ReplacesOnlyRun,
     /// The only writer of shared data runs on without contact.
     NeverFences,
+    /// The substitute of a singleton without data stays, however few nodes its side had.
+    AnySubstituteStays,
+    /// A singleton loses its slot after some seconds without its agent.
+    ReplacesWithoutAgent,
+    /// A slot without a home ignores the files in the folders of the hosts.
+    FirstStartAnywhere,
+    /// A folder counts as filled although its slot has moved on.
+    FormerHomeCounts,
+    /// A task starts where its network drive is not mounted.
+    StartsInMountPoint,
+    /// Only a new service is checked for twins, and only against running tasks.
+    TwinsOnlyWhileRunning,
 }
 
 #[cfg(test)]

@@ -83,11 +83,13 @@ impl Disk {
 }
 
 /// What is at a path of one machine. A path without such an entry is on a file server.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Folder {
     pub(super) kind: Kind,
     /// The names of the tasks that have written, or other words.
     pub(super) rows: BTreeSet<String>,
+    /// The latest `mtime` of its files.
+    pub(super) written_ms: u64,
     /// Its disk is mounted at `/srv`.
     pub(super) is_mounted: bool,
 }

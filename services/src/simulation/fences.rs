@@ -178,7 +178,7 @@ fn both_sides_follow_the_restart_grace_of_the_node_with_the_writer() {
 fn nodes_that_have_forgotten_the_writer_in_a_reboot_still_wait_for_it() {
     trial(1, [3, 3], "folder", async |mut db| {
         db.start_on(2).await;
-        db.split(2..3);
+        db.world.split(2..3);
         (0..2).for_each(|machine| db.world.begin(machine, Fault::PowerCut));
         wait(1).await;
         (0..2).for_each(|machine| db.world.end(machine, Fault::PowerCut));

@@ -1,7 +1,5 @@
 //! Stories about a singleton that writes to a folder on the disk of its machine. Each machine has a folder at that path.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
 use super::advice::command_in;
@@ -27,7 +25,7 @@ impl Shared {
     /// Puts something of this kind at [`PATH`] on each machine.
     pub(super) fn make_folders(&self, kind: Kind) {
         for machine in &mut self.lock().machines {
-            machine.dockerd.folders.insert(PATH.to_owned(), Folder { kind, rows: BTreeSet::new(), is_mounted: true });
+            machine.dockerd.folders.insert(PATH.to_owned(), Folder { kind, is_mounted: true, ..Folder::default() });
         }
     }
 

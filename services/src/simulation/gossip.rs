@@ -172,6 +172,16 @@ impl Gossipd {
         self.members[machine].status == Status::Ready
     }
 
+    pub(super) fn is_drained(&self) -> bool {
+        self.members[self.me].availability == Some(Availability::Drain)
+    }
+
+    /// Whether a task of its machine takes traffic.
+    pub(super) fn routes_to(&self, task: &str) -> bool {
+        let own = self.known.tables[self.me].endpoints.get(&endpoint_id(task));
+        own.is_some_and(|endpoint| endpoint.state == EndpointState::Enabled && endpoint.labels[TASK_LABEL].contains("running"))
+    }
+
     /// `gossipctl node rm`
     pub(super) fn remove_member(&mut self, machine: usize) {
         self.set_table(machine, &Table::default());

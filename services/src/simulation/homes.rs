@@ -127,11 +127,11 @@ fn task_waits_for_a_removed_machine_until_its_volume_is_given_up() {
 fn task_on_a_volume_that_was_given_up_ends_when_its_node_is_back() {
     for seed in SEEDS {
         with_home(seed, async |db, [home, other, _]| {
-            db.split(home..home + 1);
+            db.world.split(home..home + 1);
             wait(20).await;
             db.give_up(other, home).await;
             wait(5).await;
-            db.heal();
+            db.world.heal();
             wait(15).await;
             let new = db.place();
             db.world.crash(new, VOLUME);

@@ -74,9 +74,9 @@ fn partition_completes_only_those_slots_twice_whose_task_was_on_the_other_side()
     for (seed, machines) in [(1, 1), (2, 2), (3, 2)] {
         with_job(seed, async |mut job| {
             wait(4).await;
-            job.split(0..machines);
+            job.world.split(0..machines);
             wait(30).await;
-            job.heal();
+            job.world.heal();
             wait(30).await;
             let counts = job.completions(1);
             assert!(!counts.contains(&0) && counts.iter().sum::<usize>() <= SLOTS + CONCURRENT_MAX, "{counts:?}");

@@ -138,6 +138,23 @@ impl Shared {
         (std::mem::replace(&mut engine.disk, disk), std::mem::replace(&mut engine.programs, programs))
     }
 
+    /// Separates these machines from the others.
+    pub(super) fn split(&self, machines: impl Iterator<Item = usize>) {
+        let mut world = self.lock();
+        for machine in machines {
+            world.note(&format!("node{machine} is split off"));
+            world.machines[machine].side = 1;
+        }
+    }
+
+    pub(super) fn heal(&self) {
+        let mut world = self.lock();
+        world.note("the network is whole");
+        for machine in &mut world.machines {
+            (machine.side, machine.gossipd.generation) = (0, machine.gossipd.generation + 1);
+        }
+    }
+
     /// Lets a fault begin, last and end.
     pub(super) async fn suffer(self, machine: usize, fault: Fault, seconds: u64) {
         match fault {

@@ -14,6 +14,7 @@
 //! | [`twins`] | stories about a new singleton on the files of another |
 //! | [`moves`] | moves of volumes, in lives and in stories |
 //! | [`databases`] | lives of a database, in which each option meets each operation |
+//! | [`latest_write`] | lives of a single replica whose stack file changes, with promises of their own |
 //! | [`bad_days`] | chosen stories of that kind, with what the operator reads |
 //! | [`meetings`] | chosen writes that meet |
 //! | [`minority`] | writes through a manager that reaches few nodes |
@@ -64,7 +65,7 @@
 //! 14. A singleton has one task while all nodes and agents reach each other, and all engines answer.
 //!
 //! `GOSSIPD_LIVES=100..200 cargo test --release -p gossipd-services --lib lives_keep -- --ignored` runs other seeds, with 100 steps each. Such a life takes
-//! some seconds on one core. `100..200:25` asks for 25 steps. `databases_keep` takes the same variable.
+//! some seconds on one core. `100..200:25` asks for 25 steps. `databases_keep` and `keeps_its_latest_write` take the same variable.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, clippy::large_futures, reason = "tests")]
 
 mod advice;
@@ -87,6 +88,7 @@ mod homes;
 mod interruptions;
 mod jobs;
 mod late_lists;
+mod latest_write;
 mod life;
 mod listening;
 mod machines;
@@ -182,6 +184,8 @@ struct World {
     begun: Instant,
     /// The last row of each slot in each of its volumes.
     rows: BTreeMap<Writer, String>,
+    /// In the lives of [`latest_write`], these take the place of rules 1 and 2.
+    writes: Option<latest_write::Writes>,
     /// So many commands `volume use` run. Until they return, a task may start on the former copy, or on the chosen copy.
     choosing: u32,
     /// The copies that an operator has given up with `volume forget`, in that order.
@@ -248,6 +252,7 @@ impl World {
             client,
             begun: Instant::now(),
             rows: BTreeMap::new(),
+            writes: None,
             choosing: 0,
             forgotten: Vec::new(),
             starts: BTreeMap::new(),
@@ -286,6 +291,7 @@ impl World {
         if let Some(twin) = self.second_task_of_singleton().filter(|_| self.broken.is_none()) {
             self.report(twin);
         }
+        self.follow_writes();
         let all = self.all();
         for (sender, to) in self.all().flat_map(|from| all.clone().map(move |to| (from, to))) {
             if let Ok([from, to]) = self.machines.get_disjoint_mut([sender, to])
@@ -313,6 +319,9 @@ impl World {
     /// Rules 1 and 2, for a container that starts. `service`: its id.
     fn check_start(&mut self, machine: usize, (service, task): (&str, &str), spec: &ServiceSpec) {
         self.note(&format!("node{machine} starts {task}"));
+        if self.check_latest_write(machine, task, spec) {
+            return;
+        }
         self.open_service().into_iter().for_each(|rule| self.report(rule));
         for mount in spec.mounts.iter().filter(|mount| mount.is_written) {
             let folder = self.machines[machine].dockerd.folders.get_mut(&mount.source);

@@ -30,7 +30,7 @@ impl Trial {
 
     /// Ends a partition. Each of the six slots keeps a task, and loses its second task.
     async fn reunite(&self, machines: usize) {
-        self.heal();
+        self.world.heal();
         wait(30).await;
         assert_eq!(self.fewest(), 6, "fewest served slots");
         self.assert_spread(0..machines);
@@ -69,7 +69,7 @@ fn survivor_of_two_machines_runs_all_tasks() {
 /// The larger side replaces the tasks of so many machines, which start nothing.
 async fn lose_minority(web: Trial, count: usize) {
     let lost = web.load(0..count);
-    web.split(0..count);
+    web.world.split(0..count);
     wait(20).await;
     assert_eq!(web.load(0..count), lost, "tasks in the minority");
     assert_eq!((web.starts() as usize, web.load(count..5)), (lost, 6));
@@ -85,7 +85,7 @@ fn cut_off(seed: u64) {
         web.world.change_members(|machine, member| {
             member.role = Some(if machine == 0 { Role::Manager } else { Role::Worker })
         });
-        web.split(0..1);
+        web.world.split(0..1);
         wait(2).await;
         web.deploy(1, 12).await;
         wait(20).await;
@@ -113,7 +113,7 @@ fn smaller_side_of_a_partition_starts_nothing_with_the_real_protocol() {
 fn split_in_half(seed: u64, machines: usize) {
     trial(seed, [machines; 2], "web", async |mut web| {
         web.start(6).await;
-        web.split(0..machines / 2);
+        web.world.split(0..machines / 2);
         wait(20).await;
         assert_eq!([web.load(0..machines / 2), web.load(machines / 2..machines)], [6, 6]);
         web.reunite(machines).await;
@@ -140,7 +140,7 @@ fn start_in_both_halves(seed: u64) {
         wait(2).await;
         web.deploy(1, 6).await;
         wait(1).await;
-        web.split(0..2);
+        web.world.split(0..2);
         wait(5).await;
         (0..4).for_each(|machine| web.world.end(machine, DRAIN));
         wait(10).await;

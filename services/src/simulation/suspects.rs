@@ -47,12 +47,12 @@ fn crash_in_minority(seed: u64) {
         let elsewhere = Vec::from_iter((2..5).map(|machine| format!("node.hostname!=node{machine}")));
         web.spec["TaskTemplate"]["Placement"]["Constraints"] = elsewhere.into();
         web.start(2).await;
-        web.split(0..2);
+        web.world.split(0..2);
         sleep(Duration::from_millis(500)).await;
         (0..2).for_each(|machine| web.world.crash(machine, web.name));
         wait(8).await;
         assert_eq!(web.load(0..2), 0, "tasks in the minority");
-        web.heal();
+        web.world.heal();
         wait(5).await;
         web.assert_whole();
     });

@@ -293,21 +293,6 @@ impl Trial {
         assert!(is_even && loads.iter().sum::<usize>() == self.served().len(), "not spread: {:?}", self.served());
     }
 
-    /// Separates these machines from the others.
-    pub(super) fn split(&self, machines: Range<usize>) {
-        let mut world = self.world.lock();
-        world.note(&format!("nodes {machines:?} are split off"));
-        world.machines[machines].iter_mut().for_each(|machine| machine.side = 1);
-    }
-
-    pub(super) fn heal(&self) {
-        let mut world = self.world.lock();
-        world.note("the network is whole");
-        for machine in &mut world.machines {
-            (machine.side, machine.gossipd.generation) = (0, machine.gossipd.generation + 1);
-        }
-    }
-
     /// Random faults and writes on five machines for a minute. Then all faults end, and an operator deploys a last version.
     pub(super) async fn suffer_random_events(&mut self, seed: u64) {
         let (mut random, (mut version, slots), mut is_split) = (numbers(seed), self.wanted, false);
@@ -322,7 +307,7 @@ impl Trial {
                 0 => self.world.begin(machine, Fault::PowerCut),
                 1 => {
                     is_split = !is_split;
-                    if is_split { self.split(0..machine) } else { self.heal() }
+                    if is_split { self.world.split(0..machine) } else { self.world.heal() }
                 }
                 2 => self.world.begin(machine, DRAIN),
                 3 => self.world.end(machine, DRAIN),
@@ -339,7 +324,7 @@ impl Trial {
             }
             wait(4).await;
         }
-        self.heal();
+        self.world.heal();
         for machine in 0..5 {
             self.world.end(machine, DRAIN);
             if is_off(&self.world, machine) {

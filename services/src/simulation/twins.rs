@@ -27,10 +27,10 @@ fn elsewhere(spec: &mut Value) {
 
 impl Operator {
     /// The request with which `docker stack deploy` begins, or with `has_status` that of `docker stack services`.
-    async fn list_stack(&self, has_status: bool) {
+    pub(super) async fn list_stack(&self, has_status: bool) -> bool {
         let filters = json!({ "label": { "com.docker.stack.namespace=shop": true } }).to_string();
         let request = Request::with_parameters(&[("filters", &filters), ("status", &has_status.to_string())]);
-        self.api.services(&request).await.ok().unwrap();
+        self.api.services(&request).await.is_ok()
     }
 }
 

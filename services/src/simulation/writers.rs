@@ -40,10 +40,10 @@ fn tasks_that_share_data_run_once_soon_after_a_partition() {
     for (seed, machines, seconds) in [(1, 1, 10), (2, 1, 25), (3, 3, 25)] {
         trial(seed, [5, 5], "folder", async |mut db| {
             db.start(5).await;
-            db.split(0..machines);
+            db.world.split(0..machines);
             wait(seconds).await;
             assert_eq!(db.starts() > 0, seconds > 15, "a short fault of the network starts nothing");
-            db.heal();
+            db.world.heal();
             wait(10).await;
             db.assert_whole();
             assert_eq!(db.fewest(), 5);
@@ -54,7 +54,7 @@ fn tasks_that_share_data_run_once_soon_after_a_partition() {
 fn split_in_half(seed: u64) {
     trial(seed, [4, 3], "folder", async |mut db| {
         db.start(4).await;
-        db.split(0..2);
+        db.world.split(0..2);
         wait(25).await;
         assert_eq!([db.load(0..2), db.load(2..4)], [4, 2], "tasks in each half");
     });
