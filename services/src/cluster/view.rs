@@ -79,6 +79,7 @@ pub(crate) fn nodes(tables: &Tables, workers: &BTreeSet<NodeId>, clock: &Clock) 
             availability: member.availability.unwrap_or(Availability::Active),
             is_manager: member.role == Some(Role::Manager),
             is_worker,
+            can_store: !member.cannot_store(),
             missed_turns: BTreeSet::new(),
             has_announced,
             awaited_since_ms: (!is_down && !is_ready).then_some(now_ms),

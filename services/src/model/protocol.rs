@@ -8,6 +8,7 @@ use gossipd_core::reserved::WORKER;
 use serde::{Deserialize, Serialize};
 
 use super::ids::fnv1a;
+use super::placement::NO_AGENT;
 
 /// The rules of the agent that has written a spec. A service keeps them until its update, so an upgrade changes no running task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +58,12 @@ impl Rules {
 }
 
 /// The number of this agent: the minor version that has last changed what agents agree on. All nodes list it.
-pub(crate) const AGENT_NUMBER: u16 = 11;
+pub(crate) const AGENT_NUMBER: u16 = 12;
+
+/// Whether all these agents have the rules of this one. Nodes that disagree over a rule leave slots empty, or fill them twice.
+pub(crate) fn are_current(mut agents: impl Iterator<Item = u16>) -> bool {
+    agents.all(|agent| agent == NO_AGENT || agent >= AGENT_NUMBER)
+}
 
 /// The network in which agents have their endpoints.
 pub(crate) const NETWORK: &str = "ingress";

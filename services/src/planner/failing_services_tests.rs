@@ -67,6 +67,7 @@ impl Month {
             is_worker: true,
             has_announced: true,
             has_failed_alone: false,
+            can_store: true,
             missed_turns: [].into(),
             is_shutting_down: false,
             awaited_since_ms: None,

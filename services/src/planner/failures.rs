@@ -10,7 +10,7 @@ use super::clock::Clock;
 /// How long such a member is down until it no longer counts, in milliseconds.
 const COUNTS_MS: u64 = 60_000;
 /// Members that go down within this time may have been cut off together, in milliseconds.
-const TOGETHER_MS: u64 = 10_000;
+pub(super) const TOGETHER_MS: u64 = 10_000;
 
 /// A member that has not left. Times are those of one clock.
 #[derive(Debug, Clone, Copy)]

@@ -34,7 +34,7 @@ use crate::model::service::Mode;
 use crate::model::task::{State, TaskName};
 use crate::planner::advice::{self, Advice};
 use crate::planner::homes::{Unread, Wait};
-use crate::planner::plan::{Obstacle, Service, kept_apart, obstacles, past};
+use crate::planner::plan::{Obstacle, Service, Task, kept_apart, obstacles, past};
 use crate::planner::service::{Version, is_pinned, runs_once};
 
 /// A time as Docker's clients parse it.
@@ -160,7 +160,8 @@ impl Listing {
             return Some("state unknown: the Docker Engine does not answer, or the services agent does not; the task is not replaced, as it may still write".to_owned());
         }
         if !self.workers.contains(&task.node) {
-            return Some("state unknown: the services agent of the node does not answer".to_owned());
+            let next = if self.outlasts_agent(task) { "; the task is replaced after five minutes" } else { "" };
+            return Some(format!("state unknown: the services agent of the node does not answer{next}"));
         }
         if record.is_closed && record.state == State::Running {
             return Some(
@@ -204,9 +205,19 @@ impl Listing {
         self.recorded(document).filter(|task| task.record.state == State::Running && self.counts(task))
     }
 
-    /// Whether the record of a task counts. Without the agent of its node, only a task that may write data does.
+    /// Whether the record of a task counts. Without the agent of its node, only a task that may write data does, or a singleton.
     fn counts(&self, task: &ListedTask) -> bool {
-        self.is_up(task.node) && (!task.record.data.is_none() || self.workers.contains(&task.node))
+        self.is_up(task.node)
+            && (!task.record.data.is_none() || self.workers.contains(&task.node) || self.outlasts_agent(task))
+    }
+
+    /// Whether a singleton keeps its slot without its agent. This view has no times, so the wait is over when another task has come.
+    fn outlasts_agent(&self, task: &ListedTask) -> bool {
+        let Some(document) = self.tables.services.with_id(&task.service_id) else { return false };
+        let planned = Task::of(task.node, &task.name, &task.service_id, &task.record);
+        task.is_enabled
+            && self.recorded(document).all(|other| other.name == task.name || !other.record.state.is_live())
+            && self.planner.view().outlasts_agent(&planned, &self.placed(document))
     }
 
     /// The last tasks of slots that get no other one: they have done their work, or may not be tried again.

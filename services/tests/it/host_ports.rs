@@ -29,7 +29,7 @@ fn task_of_the_released_version_keeps_its_container_and_its_port_and_another_ser
             let members = format!("curl -s --unix-socket {} http://gossipd/v1/members", machines[1].host.socket());
             wait_for("all agents", || {
                 let listed = machines[1].sh(&members);
-                let agents = listed.matches(r#""services_agent":11"#).count();
+                let agents = listed.matches(r#""services_agent":12"#).count();
                 let present = listed.matches(concat!(r#""version":""#, env!("CARGO_PKG_VERSION"))).count();
                 if (agents, present) == (3, if step == 1 { 0 } else { 3 }) { Ok(()) } else { Err(listed) }
             });

@@ -84,6 +84,7 @@ impl Facts {
             availability: Availability::Active,
             is_manager: true,
             is_worker: true,
+            can_store: true,
             missed_turns: BTreeSet::new(),
             has_announced: true,
             awaited_since_ms: None,

@@ -199,21 +199,10 @@ impl Planner<'_> {
             groups.add(*node);
             turns.insert(*node);
             if *node == view.me {
-                let rank = self.rank_above_lost_tasks(slot).unwrap_or(i32::from(has_lost_nodes));
-                self.actions.push(Action::Claim { slot, rank, is_move: false });
+                self.actions.push(Action::Claim { slot, rank: self.rank(slot, has_lost_nodes), is_move: false });
             }
         }
         self.turns = turns;
-    }
-
-    /// The rank with which the substitute of a singleton or of a fenced task stays, even if the lost task was a substitute itself.
-    fn rank_above_lost_tasks(&self, slot: u32) -> Option<i32> {
-        let Self { view, service, .. } = *self;
-        if !service.runs_alone && service.fenced_within_ms.is_none() {
-            return None;
-        }
-        let live = view.tasks.of_service(&service.id).filter(|task| task.slot == slot && task.state.is_live());
-        live.filter(|task| !view.counts(task, service)).map(|task| task.rank.saturating_add(1)).max()
     }
 
     /// The task of a global service on this node.

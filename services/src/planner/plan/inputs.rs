@@ -203,7 +203,7 @@ pub(crate) struct Task {
     pub(crate) created_ms: u64,
     /// When its state has begun, by that clock.
     pub(crate) at_ms: u64,
-    /// 0 for an original, 1 for a substitute, less for a task that moved there to balance the nodes.
+    /// 0 for an original, 1 for a substitute, less for a task that moved there to balance the nodes, or is provisional.
     pub(crate) rank: i32,
     /// Failures in a row in its slot, with its own. For a move: on its node.
     pub(crate) failures: u32,
@@ -282,6 +282,8 @@ pub(crate) struct Node {
     pub(crate) is_manager: bool,
     /// Its agent runs, and has an engine for containers. Otherwise it keeps its tasks, and gets no new ones.
     pub(crate) is_worker: bool,
+    /// Its gossipd can store the records of tasks.
+    pub(crate) can_store: bool,
     /// The ids of the services for which the node has [not acted](crate::planner::turns) when it was its turn.
     pub(crate) missed_turns: BTreeSet<String>,
     /// Its agent has told its volumes.

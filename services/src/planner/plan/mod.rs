@@ -45,12 +45,14 @@
 //! 17. **A host port** that a task of another service has keeps a task from that node ([`ports`]). An update that brings such a port moves
 //!     the task, or waits.
 //! 18. **A singleton** ([`Service::runs_alone`]) stops first, and gets a substitute late, as in rule 6. But unless it has data, it needs no
-//!     larger majority than other services, and a node without its agent loses it.
+//!     larger majority than other services. A node without its agent loses it after five minutes, and the substitute of a side without a
+//!     majority gives way to the original ([`substitutes`]).
 //! 19. **An explicit `stop-first`** ([`Service::drain_stops_first`]) changes rule 3 only: the task stops when its successor is ready to start.
 //! 20. **The only writer of shared data** is exclusive, whatever its order is. Its node stops it after a loss of contact, and the other nodes
 //!     wait for that ([`Data::fenced_within_ms`](crate::model::data::Data::fenced_within_ms)).
 //! 21. **Local folders** ([`Service::folders`]): once a singleton has written to a folder on the disk of its machine, slot 1 starts there, or
-//!     waits. Its running task stays on a drained node. It follows the constraints to a node whose folder has files.
+//!     waits. Its running task stays on a drained node. It follows the constraints to a node whose folder has current files. Its first task,
+//!     and a job with one slot, go where the files are.
 //! 22. **While an update is paused or stuck**, a slot whose old task it has not stopped gets tasks of the former spec ([`fallback`]). A slot
 //!     whose old task it has stopped does so only if no new container has started there, which may have migrated the data.
 //!
@@ -71,7 +73,6 @@
 //! The order of tasks, as in the history of a slot, comes from `created_ms` in their records, which all nodes read alike.
 
 use std::cell::OnceCell;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
@@ -95,6 +96,7 @@ mod runs;
 mod setbacks;
 mod side;
 mod storage;
+mod substitutes;
 mod survivor;
 mod tasks;
 #[cfg(test)]
@@ -263,13 +265,6 @@ impl<'a> Planner<'a> {
 
     fn ended_in(&self, slot: u32) -> impl Iterator<Item = &'a Task> {
         of_slot(&self.ended, slot)
-    }
-
-    /// Of two tasks of one slot, the lower one stays. If only one may run, the substitute does: the original's node was away.
-    fn order<'b>(&self, task: &'b Task) -> (bool, Reverse<u64>, i32, &'b str) {
-        let rank = if self.service.has_one_task_per_slot() { -task.rank } else { task.rank };
-        let is_astray = self.service.has_homes() && self.view.storage.is_given_up(task) || self.is_displaced(task);
-        (is_astray, Reverse(task.version), rank, &task.id)
     }
 
     /// Whether this node knows that a task has had its state for so long.

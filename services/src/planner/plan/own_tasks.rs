@@ -1,5 +1,6 @@
 //! The next step of each task of this node: the planner's rules 2, 3, 6, 18 and 19.
 
+use super::substitutes::PROVISIONAL;
 use super::{Action, Planner, Reason, STABLE_MS, Task};
 use crate::model::mutants::Mutant;
 use crate::model::service::Mode;
@@ -50,10 +51,7 @@ impl<'a> Planner<'a> {
 
     /// Whether another node has taken over while the node of a task was away.
     fn is_replaced(&self, task: &Task) -> bool {
-        self.others(task).any(|other| {
-            let has_begun = other.state.has_begun() && self.view.is_up(other.node);
-            other.node != task.node && has_begun && self.stays(other) && self.order(other) < self.order(task)
-        })
+        self.others(task).any(|other| self.gives_way(task, other) && self.stays(other))
     }
 
     pub(super) fn next_step(&self, task: &Task) -> Option<Action> {
@@ -113,7 +111,7 @@ impl<'a> Planner<'a> {
         let id = task.id.clone();
         let must_wait = self.others(task).any(|other| other.state != State::Claimed && self.ends_first(other));
         // While a substitute is only claimed, the original may return and stay.
-        let is_substitute = service.runs_alone && task.rank > 0;
+        let is_substitute = service.runs_alone && (task.rank > 0 || task.rank == PROVISIONAL);
         if (service.is_exclusive || must_wait || is_substitute) && !task.is_ready {
             return Some(Action::Prepare { task: id });
         }
@@ -154,7 +152,8 @@ impl<'a> Planner<'a> {
             (self.order(other) < self.order(task) || Mutant::BothGiveWay.is_active()) && self.has_served(other, after)
         };
         let must_end = service.has_one_task_per_slot() && self.is_replaced(task);
-        if must_end || others().filter(serving).any(is_beaten) && !Mutant::NeitherGivesWay.is_active() {
+        let is_provisional = service.runs_alone && task.rank == PROVISIONAL;
+        if must_end || !is_provisional && others().filter(serving).any(is_beaten) && !Mutant::NeitherGivesWay.is_active() {
             return stop(task, Reason::Duplicate);
         }
         let is_outdated = task.version < service.version;

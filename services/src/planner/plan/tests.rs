@@ -20,6 +20,7 @@ fn node(availability: Availability, is_worker: bool) -> Node {
         is_worker,
         has_announced: true,
         has_failed_alone: false,
+        can_store: true,
         missed_turns: [].into(),
         is_shutting_down: false,
         awaited_since_ms: None,

@@ -82,7 +82,7 @@ impl View<'_> {
         let may_write =
             task.state != State::Claimed && (service.has_data() || service.is_pinned || !task.data.is_none());
         self.was_up(task.node, if is_bound { u64::MAX } else { grace_ms })
-            && (may_write || !self.is_unmanaged(task.node))
+            && (may_write || !self.is_unmanaged(task.node) || self.outlasts_agent(task, service))
     }
 
     /// Whether a node is up, but its agent has been dead or hanging for a while. Nothing starts its claims, or sees its containers end.
