@@ -13,7 +13,7 @@ use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::placement;
 use crate::model::resources::Resources;
-use crate::model::volumes::announcement::Ending;
+use crate::model::volumes::announcement::{Announcement, Ending};
 use crate::planner::clock::Clock;
 use crate::planner::failures;
 use crate::planner::homes::Storage;
@@ -102,13 +102,13 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     let heard = tables.volumes.announcements.iter().filter(|(node, _)| is_heard(node));
     let late = heard.clone().filter(|(_, announcement)| !announcement.unlisted.is_empty());
     let unlisted = late.map(|(node, announcement)| (*node, announcement.unlisted.clone())).collect();
-    let surveyed = heard.clone().map(|(node, announcement)| {
+    let surveyed = |of: fn(&Announcement) -> &BTreeMap<String, u64>| {
         let is_present =
-            |id: &str, index: u64| tables.services.with_id(id).is_some_and(|service| service.index == index);
-        let present = announcement.surveyed.iter().filter(|(id, index)| is_present(id, **index));
-        (*node, present.map(|(id, _)| id.clone()).collect())
-    });
-    let surveyed = surveyed.collect();
+            |(id, index): &(&String, &u64)| tables.services.with_id(id).is_some_and(|service| service.index == **index);
+        let present = |told| of(told).iter().filter(is_present).map(|(id, _)| id.clone()).collect();
+        heard.clone().map(|(node, told)| (*node, present(told))).collect()
+    };
+    let (surveyed, surveyed_folders) = (surveyed(|told| &told.surveyed), surveyed(|told| &told.surveyed_folders));
     ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
     let writers = tables.tasks().writers();
     // A service that this version cannot read exists all the same.
@@ -128,6 +128,8 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
         ending,
         unlisted,
         surveyed,
+        surveyed_folders,
+        written_ms: BTreeMap::new(),
         removed,
         informed_since_ms: 0,
     }

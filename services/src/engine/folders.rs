@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::mounts::{Mounts, NETWORK_FILE_SYSTEMS};
 use super::roots::{Roots, has_files};
-use super::volumes::last_change;
+use super::volumes::{last_change, last_write};
 use crate::host::clock::now_unix_ms;
 use crate::model::volumes::folders::{Interest, Kind, Seen};
 use crate::model::volumes::root::{Disk, Root};
@@ -74,7 +74,7 @@ fn is_changing(folder: &Path) -> bool {
 }
 
 fn look(roots: &mut Roots, path: &str, interest: Interest) -> Seen {
-    let is_used = interest == Interest::Used;
+    let is_used = matches!(interest, Interest::Used | Interest::Former);
     let mut place = locate(&roots.mounts, Path::new(path), &mut { LINKS_MAX });
     if is_used && roots.mounts.is_idle_autofs(&place) {
         let _ = fs::read_dir(&place);
@@ -89,11 +89,13 @@ fn look(roots: &mut Roots, path: &str, interest: Interest) -> Seen {
         }
         _ => system,
     };
+    let is_former = interest == Interest::Former && kind == Kind::Local && !is_changing(&place);
+    let written_ms = is_former.then(|| last_write(&place)).flatten();
     if system == Kind::Local
         && is_used
         && let Some(root) = roots.read(&place, None)
     {
-        return Seen { kind, root };
+        return Seen { kind, root, written_ms };
     }
 
     let point = roots.mounts.disk_at(&place).map(|mount| mount.at.to_string_lossy().into_owned());
@@ -104,7 +106,7 @@ fn look(roots: &mut Roots, path: &str, interest: Interest) -> Seen {
         has_files: kind == Kind::Local && has_files(&place) && !(interest == Interest::Awaited && is_changing(&place)),
         ..Root::default()
     };
-    Seen { kind, root }
+    Seen { kind, root, written_ms }
 }
 
 /// See [`Engine::folders`](super::api::Engine::folders).
@@ -115,8 +117,9 @@ pub(super) fn look_at(paths: &BTreeMap<String, Interest>) -> BTreeMap<String, Se
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
     use std::os::unix::net::UnixListener;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
 
@@ -160,5 +163,18 @@ mod tests {
         // The copy into that folder may go on.
         fs::write(top.join("full/row"), "more").unwrap();
         assert!(!look(&mut roots, top.join("full").to_str().unwrap(), Interest::Awaited).root.has_files);
+    }
+
+    #[test]
+    fn only_the_content_of_a_file_counts_as_written() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("base")).unwrap();
+        let file = fs::File::create(dir.path().join("base/row")).unwrap();
+        file.set_modified(UNIX_EPOCH + Duration::from_secs(7)).unwrap();
+        file.set_permissions(fs::Permissions::from_mode(0o400)).unwrap();
+        assert_eq!(last_write(dir.path()), Some(7_000));
+
+        file.set_modified(UNIX_EPOCH + Duration::from_millis(2 * now_unix_ms())).unwrap();
+        assert!(last_write(dir.path()) <= Some(now_unix_ms()));
     }
 }

@@ -86,13 +86,19 @@ impl Described {
     }
 }
 
-/// The latest `ctime` below a folder, in milliseconds. Unlike `mtime`, no program that copies files can keep it.
-pub(super) fn last_change(folder: &Path) -> Option<u64> {
-    let time = |meta: &fs::Metadata| meta.ctime().saturating_mul(1_000).saturating_add(meta.ctime_nsec() / 1_000_000);
+fn ctime_ms(meta: &fs::Metadata) -> i64 {
+    meta.ctime().saturating_mul(1_000).saturating_add(meta.ctime_nsec() / 1_000_000)
+}
+
+/// The `mtime` of a file, unless that is in the future.
+fn mtime_ms(meta: &fs::Metadata) -> i64 {
+    ctime_ms(meta).min(meta.mtime().saturating_mul(1_000).saturating_add(meta.mtime_nsec() / 1_000_000))
+}
+
+/// The latest of some time below a folder, in milliseconds.
+fn latest(folder: &Path, time: impl Fn(&fs::Metadata) -> i64) -> Option<u64> {
     let root = fs::metadata(folder).ok()?;
-    // The removal of a stamp changes only the `ctime` of the root.
-    let first = time(&root).min(root.mtime().saturating_mul(1_000).saturating_add(root.mtime_nsec() / 1_000_000));
-    let (mut latest, mut folders, mut room) = (first.max(0), vec![folder.to_owned()], FILES_MAX);
+    let (mut latest, mut folders, mut room) = (0, vec![folder.to_owned()], FILES_MAX);
     while let Some(folder) = folders.pop().filter(|_| room > 0) {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten().take(room) {
             room -= 1;
@@ -102,6 +108,18 @@ pub(super) fn last_change(folder: &Path) -> Option<u64> {
         }
     }
     u64::try_from(latest).ok()
+}
+
+/// The latest `ctime` below a folder. Unlike `mtime`, no program that copies files can keep it.
+pub(super) fn last_change(folder: &Path) -> Option<u64> {
+    // The removal of a stamp changes only the `ctime` of the root.
+    let of_root = u64::try_from(mtime_ms(&fs::metadata(folder).ok()?)).ok();
+    latest(folder, ctime_ms).max(of_root)
+}
+
+/// The latest `mtime` of a file below a folder. `chown -R` does not change it.
+pub(super) fn last_write(folder: &Path) -> Option<u64> {
+    latest(folder, |meta| if meta.is_file() { mtime_ms(meta) } else { 0 })
 }
 
 /// The mark of a folder. A folder without a mark gets one, if this process can write there.

@@ -19,7 +19,7 @@ use super::schema::{CHOSEN_PORTS, CLUSTER, DROPPED, EMPTY, Field, Fill, INIT, SE
 
 /// Values of [`VOLUMES_LABEL`]: tasks can start with empty volumes on any node; all machines reach the volumes.
 pub(crate) const CACHE: &str = "cache";
-pub(super) const SHARED: &str = "shared";
+pub(crate) const SHARED: &str = "shared";
 /// The value of [`CONFIGS_LABEL`] for a service.
 pub(crate) const COPY: &str = "copy";
 /// The labels of a service that have an effect.

@@ -22,6 +22,8 @@ const NODE_LABELS: &str = "node.labels.";
 const ENGINE_LABELS: &str = "engine.labels.";
 /// What a constraint compares, besides labels.
 const KEYS: [&str; 6] = ["node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch"];
+/// With the name of a service, a constraint that no node meets. So no agent of any version starts the twin of that service.
+pub(crate) const TWIN_CONSTRAINT: &str = "node.id==twin-of-";
 const NANO: u64 = 1_000_000_000;
 
 /// A placement constraint: `node.labels.disk==ssd`.
@@ -144,6 +146,11 @@ impl Placement {
 
     pub(crate) const fn has_constraints(&self) -> bool {
         !self.constraints.is_empty()
+    }
+
+    /// The name in a constraint that begins with [`TWIN_CONSTRAINT`].
+    pub(super) fn awaited_twin(&self) -> Option<&str> {
+        self.constraints.iter().find_map(|text| text.strip_prefix(TWIN_CONSTRAINT))
     }
 
     /// The valid constraints, each with its text.

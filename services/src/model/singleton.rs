@@ -8,6 +8,16 @@ impl ServiceSpec {
         matches!(self.mode, Mode::Replicated(1)) && !self.is_job()
     }
 
+    /// The service that keeps this one from starting, as both would be twins.
+    pub(crate) fn awaited_twin(&self) -> Option<&str> {
+        self.placement.awaited_twin()
+    }
+
+    /// Whether the service is neither scaled to 0, nor waits for a twin.
+    pub(crate) fn wants_tasks(&self) -> bool {
+        self.mode != Mode::Replicated(0) && self.awaited_twin().is_none()
+    }
+
     /// Whether the service is a singleton whose user has not asked for `start-first`.
     pub(crate) fn runs_alone(&self) -> bool {
         self.is_singleton() && !self.asks_for_two(false)

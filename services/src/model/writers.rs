@@ -61,9 +61,13 @@ impl ServiceSpec {
         self.sources(|mount| mount.kind == MountKind::Bind && mount.may_keep_data())
     }
 
-    /// The same for a service whose first slot can [stay with its folders](crate::planner::homes::folders).
+    /// The paths of the host that [decide where the first slot starts](crate::planner::homes::folders). A job with one slot may be a
+    /// backup, so it also has those that it only reads.
     pub(crate) fn paths_of_first_slot(&self) -> impl Iterator<Item = &str> {
-        self.shared_files().filter(|_| self.mode != Mode::Global && !self.is_job())
+        self.sources(|mount| {
+            let is_meant = if self.is_job() { self.mode == Mode::Replicated(1) } else { mount.is_written };
+            self.mode != Mode::Global && mount.kind == MountKind::Bind && is_meant && !is_socket(&mount.source)
+        })
     }
 
     pub(crate) fn has_named_volumes(&self) -> bool {

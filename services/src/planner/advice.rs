@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use gossipd::record::NodeId;
 
+pub(crate) use self::folders::{of_bare_mount_point, of_folder_off_drive};
 use super::homes::remarks::{Remark, SlotRemark};
 use super::homes::{Cause, Place, Unread, Wait};
 use super::plan::{Delay, Obstacle};
@@ -277,7 +278,7 @@ impl Advice<'_> {
                 )
             }
             Wait::Unsurveyed((node, volume)) => problem(
-                format!("waits until {} has checked that its volume {volume} is still empty", machines.name(*node)),
+                format!("waits until {} has checked whether {volume} has files there", machines.name(*node)),
                 "if that lasts, see 'gossipctl status' there".to_owned(),
             ),
             Wait::Folder { home, cause } => self.of_folder(home, *cause),

@@ -8,7 +8,7 @@ use super::engine::{Dockerd, Program};
 use crate::host::clock::now_unix_ms;
 use crate::model::service::{Mode, Mount, MountKind, ServiceSpec};
 use crate::model::task::TaskName;
-use crate::model::volumes::folders::{Kind, Seen};
+use crate::model::volumes::folders::{Interest, Kind, Seen};
 use crate::model::volumes::inventory::{Inventory, Listed, Mark, Questions};
 use crate::model::volumes::root::{self, Root};
 
@@ -99,12 +99,13 @@ impl Folder {
         matches!(self.kind, Kind::Local | Kind::NoFolder)
     }
 
-    pub(super) fn seen(folder: Option<&Self>, path: &str) -> Seen {
+    pub(super) fn seen(folder: Option<&Self>, path: &str, interest: Interest) -> Seen {
         let Some(folder) = folder else { return Seen { kind: Kind::Network, ..Seen::default() } };
         let point = if folder.is_mounted { "/srv" } else { "/" };
         let disk = root::Disk { point: point.to_owned(), id: Some(point.to_owned()), ..root::Disk::default() };
         let has_files = folder.kind == Kind::Local && folder.is_mounted && !folder.rows.is_empty();
-        Seen { kind: folder.kind, root: Root { path: path.to_owned(), disk, has_files, ..Root::default() } }
+        let root = Root { path: path.to_owned(), disk, has_files, ..Root::default() };
+        Seen { kind: folder.kind, root, written_ms: (interest == Interest::Former).then_some(folder.written_ms) }
     }
 }
 

@@ -444,8 +444,10 @@ impl Engine for Socket {
     }
 
     fn folders(&self, paths: BTreeMap<String, Interest>) -> Pending<'_, BTreeMap<String, Seen>> {
-        let look = |path: String| (path.clone(), self.with(|engine| Folder::seen(engine.folders.get(&path), &path)));
-        let seen = paths.into_keys().map(look).collect();
+        let look = |(path, interest): (String, Interest)| {
+            (path.clone(), self.with(|engine| Folder::seen(engine.folders.get(&path), &path, interest)))
+        };
+        let seen = paths.into_iter().map(look).collect();
         Box::pin(async { seen })
     }
 

@@ -135,7 +135,7 @@ use self::engine::{Dockerd, Program, Run};
 pub(crate) use self::gossip::http::serve_gossipd;
 use self::gossip::{Gossipd, node_id};
 use crate::cluster::SharedTables;
-use crate::host::clock::SIMULATED;
+use crate::host::clock::{SIMULATED, now_unix_ms};
 use crate::host::holds::Holds;
 use crate::model::mutants::{MUTANT, Mutant};
 use crate::model::protocol::Rules;
@@ -326,7 +326,10 @@ impl World {
         for mount in spec.mounts.iter().filter(|mount| mount.is_written) {
             let folder = self.machines[machine].dockerd.folders.get_mut(&mount.source);
             let is_volume = mount.kind == MountKind::Volume || folder.as_ref().is_some_and(|folder| folder.is_local());
-            folder.into_iter().for_each(|folder| _ = folder.rows.insert(task.to_owned()));
+            if let Some(folder) = folder {
+                folder.rows.insert(task.to_owned());
+                folder.written_ms = now_unix_ms();
+            }
             let is_hidden = |other: usize| {
                 self.machines[other].side != self.machines[machine].side
                     || self.machines[other].hidden_until.is_some_and(|until| Instant::now() < until)

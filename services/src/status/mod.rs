@@ -187,7 +187,7 @@ impl Listing {
             return Some(format!("not moved off the drained node, as its {data} is there"));
         }
         let is_excluded = || self.workers.contains(&task.node) && !self.planned(document).eligible.contains(&task.node);
-        let next = if has_folder { "; it moves when a node that meets them has files in that folder" } else { "" };
+        let next = if has_folder { "; it moves when a node that meets them has files in that folder that are not from before a move" } else { "" };
         (is_pinned && is_excluded())
             .then(|| format!("stays although its node does not meet the constraints, as its {data} is there{next}"))
     }

@@ -65,6 +65,9 @@ pub(crate) struct Announcement {
     /// The services that write a volume which is empty here: their indexes when the agent last looked into it, by their ids.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) surveyed: BTreeMap<String, u64>,
+    /// The same for the folders of services without a home. gossipd 0.11.0 does not write it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) surveyed_folders: BTreeMap<String, u64>,
 }
 
 /// What an agent knows of the past, and others may not.
@@ -188,7 +191,8 @@ mod tests {
         let with_disks = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{"data":{"stamp":5,"missing":{"folder":8,"has_namesake":true,"doubt":"older","is_unmounted":true,"left_ms":4},"disks":{"folder":{"path":"/mnt/data","disk":{"point":"/mnt","source":"/dev/sdb","id":"b","mount":2,"has_engine":true},"had_files":true},"others":[{"id":"a","left_ms":4},{"id":"c"}],"replaced":{"point":"/","source":"/dev/sda","id":"a","mount":1}}}}}}"#;
         let with_unlisted = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{}},"unlisted":["data"],"surveyed":{"s1":4}}"#;
         let with_folders = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{},"folders":{"/mnt/filer":{"kind":"network"},"/srv/copy":{"kind":"local","has_files":true},"/srv/db":{"kind":"local","uses":[{"service":"db","stamp":5}],"is_missing":true,"disks":{"folder":{"path":"/srv/db","disk":{"point":"/srv","source":"/dev/sdb","mount":2}}}}}}}"#;
-        for text in [text, with_facts, with_hearsay, with_stamp, with_disks, with_unlisted, with_folders] {
+        let with_ends = r#"{"machine":{"version":7,"hostname":"swarm1","os":"linux","arch":"x86_64","volumes":{},"folders":{"/srv/db":{"kind":"local","uses":[{"service":"db","stamp":5,"is_unproven":true,"ended":6,"is_changed":true}]}}},"surveyed_folders":{"s1":4}}"#;
+        for text in [text, with_facts, with_hearsay, with_stamp, with_disks, with_unlisted, with_folders, with_ends] {
             let announcement: Announcement = serde_json::from_str(text).unwrap();
             assert_eq!(announcement.endpoints().unwrap()[0].labels[VOLUMES_LABEL], text);
         }

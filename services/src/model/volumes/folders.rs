@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disks::{Absence, Disks};
 use super::root::Root;
-use crate::model::json::is_default;
+use crate::model::json::{is_default, is_zero};
 
 /// The only slot that stays with its folders.
 pub(crate) const SLOT: u32 = 1;
@@ -45,6 +45,8 @@ pub(crate) enum Interest {
     Used,
     /// A slot has its files on another machine, and the last look has found none here. They count only when their copy has ended.
     Awaited,
+    /// A slot has moved away from the folder, which counts only when a file [has changed](FolderUse::is_changed).
+    Former,
     Other,
 }
 
@@ -53,10 +55,12 @@ pub(crate) enum Interest {
 pub(crate) struct Seen {
     pub(crate) kind: Kind,
     pub(crate) root: Root,
+    /// For a [former](Interest::Former) home that is quiet: when a file was last written.
+    pub(crate) written_ms: Option<u64>,
 }
 
 /// The first slot of a service has come to a folder.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FolderUse {
     /// By name: the home outlives the service.
     pub(crate) service: String,
@@ -64,6 +68,27 @@ pub(crate) struct FolderUse {
     /// Its task has no container yet.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_pending: bool,
+    /// No task has served here yet.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_unproven: bool,
+    /// When the agent saw the end of its last container, by its clock; 0: it has not.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) ended: u64,
+    /// A file was written after that, so an operator may have copied the data back.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_changed: bool,
+}
+
+impl FolderUse {
+    /// Until when it has written, for comparisons.
+    pub(crate) const fn until_ms(&self) -> u64 {
+        if self.ended == 0 { u64::MAX } else { self.ended }
+    }
+
+    /// A task whose end is unknown may be serving on a node that is cut off.
+    pub(super) const fn may_have_served(&self) -> bool {
+        !self.is_unproven || self.ended == 0
+    }
 }
 
 /// A path of one machine.
@@ -75,7 +100,7 @@ pub(crate) struct HostFolder {
     /// One for each service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) uses: Vec<FolderUse>,
-    /// The folder is local, and not empty.
+    /// The folder is local, and not empty. With [`Kind::Network`], this machine lacks the drive, or is its server.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_files: bool,
     /// The disk on which tasks have written is not behind the path.
@@ -100,8 +125,13 @@ impl HostFolder {
         self.kind == Kind::Local && !self.uses.is_empty()
     }
 
+    /// Whether it is a local folder with files.
+    pub(crate) fn is_filled(&self) -> bool {
+        self.kind == Kind::Local && self.has_files
+    }
+
     /// Whether a task would not find the disk on which the last task has written.
-    pub(crate) fn lacks_disk(&self, Seen { kind, root }: &Seen) -> bool {
+    pub(crate) fn lacks_disk(&self, Seen { kind, root, .. }: &Seen) -> bool {
         match self.disks.absence(None, root) {
             Some(Absence::NotMounted) => true,
             // An operator has moved the data to a file server, which the agent does not open.
@@ -113,8 +143,12 @@ impl HostFolder {
     /// Takes a look at the path.
     pub(crate) fn see(&mut self, seen: &Seen) {
         // A file server that is not mounted leaves a local folder behind, which has none of the data.
-        if self.kind == Kind::Network {
+        if self.kind == Kind::Network && !self.uses.is_empty() {
+            self.has_files = seen.kind == Kind::Local && seen.root.has_files;
             return;
+        }
+        for used in &mut self.uses {
+            used.is_changed |= seen.written_ms > Some(used.until_ms());
         }
 
         self.is_missing = self.lacks_disk(seen);
@@ -154,7 +188,8 @@ impl HostFolder {
 
     pub(crate) fn record(&mut self, service: &str, stamp: u64, is_pending: bool) {
         self.uses.retain(|used| used.service != service);
-        self.uses.push(FolderUse { service: service.to_owned(), stamp, is_pending });
+        let service = service.to_owned();
+        self.uses.push(FolderUse { service, stamp, is_pending, is_unproven: true, ..FolderUse::default() });
         self.limit();
     }
 
@@ -172,7 +207,8 @@ mod tests {
     fn seen(kind: Kind, point: &str, has_files: bool) -> Seen {
         let disk =
             Disk { point: point.to_owned(), id: Some(point.to_owned()), mount: point.len() as u64, ..Disk::default() };
-        Seen { kind, root: Root { path: "/mnt/db".to_owned(), disk, has_files, ..Root::default() } }
+        let root = Root { path: "/mnt/db".to_owned(), disk, has_files, ..Root::default() };
+        Seen { kind, root, written_ms: None }
     }
 
     #[test]

@@ -226,7 +226,7 @@ impl Machine {
     pub(crate) fn has_records(&self) -> bool {
         !self.volumes.is_empty()
             || !self.removed.is_empty()
-            || self.folders.values().any(|folder| !folder.uses.is_empty())
+            || self.folders.values().any(|folder| !folder.uses.is_empty() || folder.has_files)
     }
 
     /// Drops what no agent keeps of its machine, the oldest first. The planner's work grows with it.

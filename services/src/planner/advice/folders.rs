@@ -3,10 +3,11 @@
 use gossipd::record::NodeId;
 
 use super::{Advice, NAMED_MAX, forget_command, problem};
-use crate::model::fields::CACHE;
+use crate::model::fields::{CACHE, SHARED};
 use crate::model::problem::Problem;
+use crate::model::volumes::folders::SLOT;
 use crate::model::volumes::known::Machines;
-use crate::planner::homes::Cause;
+use crate::planner::homes::{Cause, Place};
 use crate::planner::homes::folders::FolderHome;
 
 impl Advice<'_> {
@@ -15,13 +16,25 @@ impl Advice<'_> {
         let (name, all) = (self.machines.name(home.node), home.paths.join(", "));
         let forget = forget_command(self.machines, home.node, &home.paths);
         let (what, cure) = match cause {
+            Some(cause) if self.slot != SLOT => {
+                let (state, cure) = self.state(home.node, cause);
+                let cure = if cause == Cause::Missing { format!("mount its disk on {name}") } else { cure };
+                let state = if cause == Cause::Missing { "lacks the disk" } else { state };
+                return problem(
+                    format!("waits for {name}, which {state}, and has the files in {all}"),
+                    format!("{cure}. If the job can do without them: '{}'", self.label(&home.cache_label)),
+                );
+            }
             Some(Cause::Missing) => return self.of_missing_folder(home),
             None => (
                 format!("waits for the files of its folder {all}, which are on {name}, apart from its volumes"),
                 "scale the service to 0, and copy the folder to the node of the volumes".to_owned(),
             ),
             Some(Cause::Excluded) if home.is_excluded => (
-                format!("waits for {name}, which does not meet the constraints, and has its folder {all}"),
+                format!("waits for {name}, which does not meet the constraints, and has its folder {all}")
+                    + &home.outdated.map_or_else(String::new, |node| {
+                        format!("; the files on {} are from before its move", self.machines.name(node))
+                    }),
                 "scale the service to 0, and copy the folder to a node that meets them".to_owned(),
             ),
             Some(cause) => {
@@ -61,6 +74,24 @@ impl Advice<'_> {
             format!("{cure}. To start without that disk: '{}'", forget_command(self.machines, *node, &missing)),
         )
     }
+}
+
+/// Why a task does not start. `drive`: where its path was on a network drive.
+pub(crate) fn of_bare_mount_point(machines: &Machines, path: &str, (node, drive): &Place) -> String {
+    let forget = forget_command(machines, *node, std::slice::from_ref(drive));
+    format!("the network drive of {path} is not mounted: mount it, or start without it after '{forget}'")
+}
+
+/// See [`Folders::off_drive`](crate::planner::homes::folders::Folders::off_drive).
+pub(crate) fn of_folder_off_drive(machines: &Machines, service: &str, (node, path): &Place) -> Problem {
+    let (name, forget) = (machines.name(*node), forget_command(machines, *node, std::slice::from_ref(path)));
+    let shared = Advice { machines, service, slot: SLOT }.label(SHARED);
+    problem(
+        format!("task {service}.{SLOT} has started on local files in {path} on {name}, but that path was on a network drive"),
+        format!(
+            "mount the drive, and restart the task. If {name} is the file server: '{shared}'. If the data has moved there for good, scale the service to 0, and run '{forget}'"
+        ),
+    )
 }
 
 /// The warning for the removal of a node; none: no service has data in its folders.

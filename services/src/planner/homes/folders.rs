@@ -1,18 +1,22 @@
 //! Where slot 1 starts if it has written to a local folder of the host: the section "Folders of the host" of
 //! `docs/volume-rules.md`.
 //!
-//! Unlike a named volume, a folder exists only where an operator has made it, and may have any files. So only a task makes it a home. The
-//! first start never waits, and no other service follows it.
+//! Unlike a named volume, a folder exists only where an operator has made it, and may have any files. So only a task makes it a home.
+//! [`first_start`] has the slots without a home.
+
+mod first_start;
 
 use std::collections::BTreeSet;
 
 use gossipd::record::NodeId;
 
-use super::{Cause, Home, Nodes, Volumes, Wait, obstacle};
+pub(crate) use self::first_start::{FirstStart, Surroundings};
+use super::{Cause, Home, Nodes, Place, Volumes, Wait, obstacle};
 use crate::model::fields::{CACHE, named_caches};
+use crate::model::mutants::Mutant;
 use crate::model::service::ServiceSpec;
 use crate::model::task::ServiceRef;
-use crate::model::volumes::folders::{Kind, SLOT, normal_path};
+use crate::model::volumes::folders::{FolderUse, HostFolder, Kind, SLOT, normal_path};
 use crate::model::volumes::known::Machines;
 use crate::model::volumes::last_folders::LastUse;
 use crate::model::volumes::machine::Machine;
@@ -22,10 +26,14 @@ use crate::planner::plan::{Service, View};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Folders {
     pub(crate) home: Option<FolderHome>,
+    /// The slot has no home, and a machine may have its files.
+    pub(crate) first: Option<FirstStart>,
     /// Without a home: the nodes that may have its files.
     pub(crate) preferred: BTreeSet<NodeId>,
     /// No other machine reaches any path that its last task has written.
     pub(crate) are_local: bool,
+    /// Its last task has found a local folder with files, where earlier tasks had a network drive.
+    pub(crate) off_drive: Option<Place>,
 }
 
 /// The machine on which the slot has written to local folders.
@@ -35,8 +43,10 @@ pub(crate) struct FolderHome {
     pub(crate) paths: Vec<String>,
     /// The constraints rule the node out.
     pub(crate) is_excluded: bool,
-    /// The other nodes that have files in all these folders.
+    /// The other nodes that have current files in all these folders.
     pub(crate) filled: BTreeSet<NodeId>,
+    /// A node that meets the constraints, and whose files are from before a move.
+    pub(crate) outdated: Option<NodeId>,
     /// The value of the label `gossipd.volumes` with which the task does without these folders, and keeps its volumes.
     pub(crate) cache_label: String,
 }
@@ -47,11 +57,13 @@ pub(crate) struct Paths<'a> {
     spec: &'a ServiceSpec,
     /// Their sources are its written volumes.
     names: Volumes,
+    /// All agents have the rules of this one.
+    is_current: bool,
 }
 
 impl<'a> Paths<'a> {
     /// None: the service has no such path, or no slot that could stay with it.
-    pub(crate) fn new(machines: &'a Machines, id: &str, spec: &'a ServiceSpec) -> Option<Self> {
+    pub(crate) fn new(machines: &'a Machines, id: &str, spec: &'a ServiceSpec, is_current: bool) -> Option<Self> {
         let written: Vec<_> = spec.paths_of_first_slot().map(str::to_owned).collect();
         if written.is_empty() {
             return None;
@@ -60,6 +72,7 @@ impl<'a> Paths<'a> {
         Some(Self {
             machines,
             spec,
+            is_current,
             names: Volumes { service, labels: spec.labels.clone(), written, ..Volumes::default() },
         })
     }
@@ -68,18 +81,69 @@ impl<'a> Paths<'a> {
         normal_path(&self.names.name(source, SLOT, node, machine))
     }
 
-    /// Its paths on a machine, each with the last use on any machine.
-    pub(crate) fn on(&self, node: NodeId, machine: &Machine) -> Vec<(String, Option<LastUse<'a>>)> {
-        self.names.written.iter().map(|source| (self.path(source, node, machine), self.last(source))).collect()
+    /// Its paths on a machine, each with its source in the spec, and with the last use on any machine.
+    pub(crate) fn on(&self, node: NodeId, machine: &Machine) -> Vec<(&str, String, Option<LastUse<'a>>)> {
+        let sources = self.names.written.iter();
+        sources.map(|source| (source.as_str(), self.path(source, node, machine), self.last(source))).collect()
     }
 
+    /// What each machine has at a path.
+    fn everywhere(&self, source: &str) -> impl Iterator<Item = (NodeId, &'a String, &'a HostFolder)> {
+        self.machines.iter().filter(|(_, machine)| !machine.folders.is_empty()).filter_map(move |(node, machine)| {
+            let (path, folder) = machine.folders.get_key_value(&self.path(source, node, machine))?;
+            Some((node, path, folder))
+        })
+    }
+
+    /// Where the slot has left its files. Another service may have taken them to a further machine since, as after a rename.
     fn last(&self, source: &str) -> Option<LastUse<'a>> {
-        self.machines.last_folder(&self.spec.name, |node, machine| self.path(source, node, machine))
+        let own = self.machines.last_folder(&self.spec.name, |node, machine| self.path(source, node, machine));
+        let places = std::iter::successors(own, |last| self.moved_to(source, last.folder));
+        places.take(self.machines.iter().count()).last()
+    }
+
+    /// Where the files of a folder have gone: a service that has written here, and not before this service, has served on another machine
+    /// since. None: that has not happened, or a file here has changed since.
+    pub(crate) fn moved_to(&self, source: &str, folder: &HostFolder) -> Option<LastUse<'a>> {
+        if !self.is_current || !folder.is_kept() || Mutant::FormerHomeCounts.is_active() {
+            return None;
+        }
+        let own_ms = folder.used_by(&self.spec.name).map_or(0, FolderUse::until_ms);
+        let counts = |used: &&FolderUse| !used.is_changed && (used.service == self.spec.name || used.until_ms() > own_ms);
+        let later = |used| self.machines.later_folder(used, |node, machine| self.path(source, node, machine));
+        folder.uses.iter().filter(counts).filter_map(later).max_by_key(|found| found.used.stamp)
+    }
+
+    /// A machine that shows a path to be on a network drive: that of its last use, or else one that meets the constraints.
+    pub(crate) fn drive(&self, source: &str, is_excluded: impl Fn(NodeId) -> bool) -> Option<Place> {
+        let on_drive = |(node, path, folder): (NodeId, &String, &HostFolder)| {
+            let counts = folder.kind == Kind::Network && !self.machines.is_folder_given_up(node, path);
+            counts.then(|| (node, path.clone()))
+        };
+        let all = || self.everywhere(source);
+        let has_run = |folder: &HostFolder| folder.uses.iter().any(|used| !used.is_pending);
+        let own = self.last(source).and_then(|last| all().find(|(node, ..)| *node == last.node));
+        match own.or_else(|| all().filter(|(.., folder)| has_run(folder)).max_by_key(|(.., folder)| folder.stamp())) {
+            _ if self.spec.is_cache(source) || Mutant::StartsInMountPoint.is_active() => None,
+            Some(last) => on_drive(last),
+            None => all().filter(|(node, ..)| !is_excluded(*node)).find_map(on_drive),
+        }
     }
 
     /// Whether the agents record where the first slot runs. A service that was a singleton keeps its home at any scale.
     pub(crate) fn are_followed(&self) -> bool {
-        self.spec.is_singleton() || self.names.written.iter().any(|source| self.last(source).is_some())
+        self.spec.is_singleton() || !self.spec.is_job() && self.has_run()
+    }
+
+    pub(crate) fn has_run(&self) -> bool {
+        self.names.written.iter().any(|source| self.last(source).is_some())
+    }
+
+    /// The machine with its local folders, whatever the constraints say.
+    pub(crate) fn home(&self) -> Option<NodeId> {
+        let lasts = self.names.written.iter().filter_map(|source| self.last(source));
+        let kept = lasts.filter(|it| it.folder.is_kept() && !self.machines.is_folder_given_up(it.node, it.path));
+        kept.max_by_key(|last| last.used.stamp).map(|last| last.node)
     }
 
     /// Whether a machine has recorded that the service uses any of its paths.
@@ -88,29 +152,16 @@ impl<'a> Paths<'a> {
         folders.any(|folder| folder.used_by(&self.spec.name).is_some())
     }
 
-    /// The nodes that have files at all these paths.
-    fn filled(&self, sources: &[&String]) -> BTreeSet<NodeId> {
-        let is_filled = |(node, machine): &(NodeId, &Machine)| {
-            let folder = |source: &str| machine.folders.get(&self.path(source, *node, machine));
-            sources.iter().all(|source| folder(source).is_some_and(|folder| folder.has_files))
+    /// The nodes that have files at all these paths, each with whether these files are current.
+    fn filled(&self, sources: &[&String]) -> Vec<(NodeId, bool)> {
+        let judge = |(node, machine): (NodeId, &Machine)| {
+            let is_current = |source: &&String| {
+                let folder = machine.folders.get(&self.path(source, node, machine)).filter(|it| it.is_filled())?;
+                Some(self.moved_to(source, folder).is_none())
+            };
+            Some((node, sources.iter().map(is_current).collect::<Option<Vec<_>>>()?.into_iter().all(|is| is)))
         };
-        self.machines.iter().filter(is_filled).map(|(node, _)| node).collect()
-    }
-
-    /// The node on which a service that no longer runs has written to one of these folders last. A renamed database finds its rows there.
-    fn inherited(&self, sources: &[&String], has_ended: impl Fn(&str) -> bool) -> Option<NodeId> {
-        let mut former = Vec::new();
-        for (node, machine) in self.machines.iter() {
-            for path in sources.iter().map(|source| self.path(source, node, machine)) {
-                let Some(folder) = machine.folders.get(&path).filter(|folder| folder.is_kept()) else { continue };
-                if !self.machines.is_folder_given_up(node, &path) {
-                    former.extend(
-                        folder.uses.iter().filter(|used| has_ended(&used.service)).map(|used| (used.stamp, node)),
-                    );
-                }
-            }
-        }
-        former.into_iter().max().map(|(_, node)| node)
+        self.machines.iter().filter_map(judge).collect()
     }
 
     fn cache_label(&self, sources: &[&String]) -> String {
@@ -121,56 +172,59 @@ impl<'a> Paths<'a> {
         format!("{CACHE}:{}", Vec::from_iter(caches).join(","))
     }
 
-    /// `is_excluded`: whether the constraints rule a node out. `has_ended`: whether the service with this name wants no task.
-    pub(crate) fn folders(&self, is_excluded: impl Fn(NodeId) -> bool, has_ended: impl Fn(&str) -> bool) -> Folders {
+    pub(crate) fn folders(&self, around: &dyn Surroundings) -> Folders {
         if self.spec.has_shared_volumes() {
             return Folders::default();
         }
-        let is_local = |last: LastUse<'_>| matches!(last.folder.kind, Kind::Local | Kind::NoFolder);
-        let are_local = self.names.written.iter().all(|source| self.last(source).is_some_and(is_local));
+        let lasts = Vec::from_iter(self.names.written.iter().map(|source| (source, self.last(source))));
+        let is_local = |last: &LastUse<'_>| matches!(last.folder.kind, Kind::Local | Kind::NoFolder);
+        let are_local = lasts.iter().all(|(_, last)| last.as_ref().is_some_and(is_local));
 
-        let sources: Vec<_> = self.names.written.iter().filter(|source| !self.spec.is_cache(source)).collect();
-        let (given_up, mut kept): (Vec<_>, Vec<_>) = (sources.iter())
-            .filter_map(|source| Some((*source, self.last(source).filter(|last| last.folder.kind == Kind::Local)?)))
-            .partition(|(_, last)| self.machines.is_folder_given_up(last.node, last.path));
+        let (mut kept, mut open, mut off_drive) = (Vec::new(), Vec::new(), None);
+        for (source, last) in lasts.into_iter().filter(|(source, _)| !self.spec.is_cache(source)) {
+            match last.filter(|last| !self.spec.is_job() && !self.machines.is_folder_given_up(last.node, last.path)) {
+                None => open.push(source),
+                Some(last) if last.folder.kind == Kind::Local => kept.push((source, last)),
+                Some(last) if last.folder.has_files => off_drive = Some((last.node, last.path.to_owned())),
+                Some(_) => {}
+            }
+        }
         let Some(node) = kept.iter().max_by_key(|(_, last)| last.used.stamp).map(|(_, last)| last.node) else {
-            let preferred = if !given_up.is_empty() {
-                // An operator may have restored the files.
-                self.filled(&Vec::from_iter(given_up.iter().map(|(source, _)| *source)))
-            } else if self.spec.is_singleton() {
-                self.inherited(&sources, has_ended).into_iter().collect()
-            } else {
-                BTreeSet::new()
-            };
-            return Folders { home: None, preferred, are_local };
+            return Folders { are_local, off_drive, ..self.without_home(&open, around) };
         };
 
         kept.retain(|(_, last)| last.node == node);
         let sources: Vec<_> = kept.iter().map(|(source, _)| *source).collect();
-        let mut filled = self.filled(&sources);
-        filled.remove(&node);
+        let others = Vec::from_iter(self.filled(&sources).into_iter().filter(|(other, _)| *other != node));
         let home = FolderHome {
             node,
             paths: kept.iter().map(|(_, last)| last.path.to_owned()).collect(),
-            is_excluded: is_excluded(node),
-            filled,
+            is_excluded: around.excludes(node),
+            filled: others.iter().filter(|(_, is_current)| *is_current).map(|(other, _)| *other).collect(),
+            outdated: others.iter().find(|(other, is_current)| !is_current && !around.excludes(*other)).map(|it| it.0),
             cache_label: self.cache_label(&sources),
         };
-        Folders { home: Some(home), preferred: BTreeSet::new(), are_local }
+        Folders { home: Some(home), are_local, off_drive, ..Folders::default() }
     }
 }
 
 impl Folders {
-    /// Where the next task of the first slot starts. `of_volumes`: what its named volumes demand.
+    /// The slot that they are about.
+    pub(crate) fn slot(&self) -> u32 {
+        self.first.as_ref().map_or(SLOT, |first| first.slot)
+    }
+
+    /// Where the next task of that slot starts. `of_volumes`: what its named volumes demand.
     pub(crate) fn narrow(&self, view: View<'_>, service: &Service, of_volumes: Option<Home>) -> Option<Home> {
+        let preferring = |nodes| Home::Anywhere(Nodes { preferred: self.preferred.clone(), ..nodes });
+        let first = |nodes: &Nodes| self.first.as_ref()?.home(view, service, nodes);
         match (&self.home, of_volumes) {
             (_, Some(waits @ Home::Waits(_))) => Some(waits),
             (Some(home), of_volumes) => Some(home.narrow(view, service, of_volumes.as_ref())),
-            (None, of_volumes) if self.preferred.is_empty() => of_volumes,
-            (None, None) => Some(Home::Anywhere(Nodes { preferred: self.preferred.clone(), ..Nodes::default() })),
-            (None, Some(Home::Anywhere(nodes))) => {
-                Some(Home::Anywhere(Nodes { preferred: self.preferred.clone(), ..nodes }))
-            }
+            (None, None) => first(&Nodes::default()).or((!self.preferred.is_empty()).then(|| preferring(Nodes::default()))),
+            (None, Some(Home::Anywhere(nodes))) => first(&nodes).or_else(|| {
+                Some(if self.preferred.is_empty() { Home::Anywhere(nodes) } else { preferring(nodes) })
+            }),
             (None, of_volumes) => of_volumes,
         }
     }
@@ -199,9 +253,12 @@ impl FolderHome {
             return waits(None);
         }
 
+        self.obstacle(view, service).map_or(Home::Own(self.node), |cause| waits(Some(cause)))
+    }
+
+    fn obstacle(&self, view: View<'_>, service: &Service) -> Option<Cause> {
         let is_missing =
             |path: &String| view.storage.machines.folder(self.node, path).is_some_and(|folder| folder.is_missing);
-        let cause = obstacle(view, service, self.node, self.paths.iter().any(is_missing));
-        cause.map_or(Home::Own(self.node), |cause| waits(Some(cause)))
+        obstacle(view, service, self.node, self.paths.iter().any(is_missing))
     }
 }

@@ -60,7 +60,11 @@ pub(crate) struct Storage {
     /// The ids of the services for whose present specs each node has [looked](crate::model::volumes::announcement::Announcement::surveyed)
     /// into its empty volumes. No slot waits for a node without an entry.
     pub(crate) surveyed: BTreeMap<NodeId, BTreeSet<String>>,
-    /// The ids of services that are gone, and whose tasks may still write.
+    /// The same for the [folders](crate::model::volumes::announcement::Announcement::surveyed_folders) of slots without a home.
+    pub(crate) surveyed_folders: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The index of each service with mounts, and when this node has learned of it. By the ids of the services.
+    pub(crate) written_ms: BTreeMap<String, (u64, u64)>,
+    /// The ids of services that are gone or want no task, and whose tasks may still write.
     pub(crate) removed: BTreeSet<String>,
     /// Since when this node has heard the others without a pause.
     pub(crate) informed_since_ms: u64,
@@ -203,7 +207,7 @@ pub(crate) enum Wait {
     Folder { home: FolderHome, cause: Option<Cause> },
     /// The slot has no home, and this [unlisted](Storage::unlisted) volume may have its data.
     Unlisted(Place),
-    /// The slot has no home, and this copy was empty before the last write of its service. Its agent is looking again.
+    /// The slot has no home, and this copy or folder may have got files before the last write of its service. Its agent is looking again.
     Unsurveyed(Place),
 }
 

@@ -178,7 +178,7 @@ impl Service {
     }
 
     pub(super) const fn has_data(&self) -> bool {
-        self.volumes.is_some() || self.shares_data || self.folders.home.is_some()
+        self.volumes.is_some() || self.shares_data || self.folders.home.is_some() || self.folders.first.is_some()
     }
 }
 

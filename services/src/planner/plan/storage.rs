@@ -9,7 +9,6 @@ use crate::model::data::Data;
 use crate::model::mutants::Mutant;
 use crate::model::placement::NO_AGENT;
 use crate::model::task::State;
-use crate::model::volumes::folders::SLOT;
 use crate::model::volumes::lines::Fate;
 use crate::planner::homes::remarks::SlotRemark;
 use crate::planner::homes::{Home, Nodes, Place, Search, Wait};
@@ -106,9 +105,10 @@ impl Planner<'_> {
 
     fn homes_of(&self, claim: Option<&Task>, slots: &[u32]) -> BTreeMap<u32, Home> {
         let mut homes = self.search(claim, |search| search.homes(slots));
-        if slots.contains(&SLOT) {
-            let home = self.service.folders.narrow(self.view, self.service, homes.remove(&SLOT));
-            homes.extend(home.map(|home| (SLOT, home)));
+        let slot = self.service.folders.slot();
+        if slots.contains(&slot) {
+            let home = self.service.folders.narrow(self.view, self.service, homes.remove(&slot));
+            homes.extend(home.map(|home| (slot, home)));
         }
         homes
     }

@@ -40,6 +40,8 @@ pub(in crate::simulation) struct Writes {
     on_drive: BTreeMap<String, bool>,
     /// The services that have confirmed a write.
     pub(super) served: BTreeSet<String>,
+    /// The machine of the latest write.
+    holder: Option<usize>,
     /// Machines with a copy of the folder on which no task has served.
     pub(super) copies: BTreeSet<usize>,
     /// A machine has been silent before the first write, so its files from before the cluster may be unknown.
@@ -78,6 +80,7 @@ impl Writes {
             drive: BTreeSet::new(),
             on_drive: BTreeMap::new(),
             served: BTreeSet::new(),
+            holder: None,
             copies: BTreeSet::new(),
             was_silent: false,
             originals: BTreeMap::new(),
@@ -163,7 +166,11 @@ impl World {
         for (machine, id, name) in serving {
             let on_drive = writes.on_drive[&id];
             writes.write(&mut self.machines[machine], on_drive);
-            writes.served.insert(name);
+            // No agent can tell that a new name with a constraint has got a copy of the folder.
+            let before = writes.holder.replace(machine).filter(|_| writes.store == Store::Folder);
+            if writes.served.insert(name) {
+                writes.copies.extend(before);
+            }
             writes.copies.remove(&machine);
         }
         self.writes = Some(writes);
@@ -217,7 +224,8 @@ impl World {
         let is_first = writes.store != Store::Volume && !writes.served.contains(&spec.name);
         let is_chosen = is_first && writes.store == Store::Folder && spec.placement.has_constraints();
         let is_unknown = writes.served.is_empty() && (writes.was_silent || spec.placement.has_constraints());
-        if !(is_chosen || is_first && is_unknown || !writes.copies.is_empty()) {
+        let is_ambiguous = writes.copies.contains(&machine) || is_first && !writes.copies.is_empty();
+        if !(is_chosen || is_first && is_unknown || is_ambiguous) {
             self.report(format!("older files: {task} starts on node{machine} with write {found} of {latest}"));
         } else if is_database(spec) {
             self.note(&format!("{task} goes on with write {found} of {latest}"));

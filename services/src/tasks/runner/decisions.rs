@@ -29,6 +29,7 @@ use crate::planner::arrivals::{Nodes, Stacks};
 use crate::planner::clock::Clock;
 use crate::planner::departures::Departures;
 use crate::planner::homes::Storage;
+use crate::planner::homes::folders::Folders;
 use crate::planner::plan::{
     Action, Assigned, Delay, History, OwnNode, Plan, Service, View, decide, ends_update, history, orphans, past,
 };
@@ -192,7 +193,14 @@ impl Decisions {
             ending: self.ending(),
         });
         if changed.is_general {
+            let known = std::mem::take(&mut self.storage.written_ms);
+            let written = |document: &Arc<Document>| {
+                let same = known.get(&document.id).filter(|(index, _)| *index == document.index);
+                (document.id.clone(), same.copied().unwrap_or((document.index, clock.now_ms())))
+            };
             self.storage = view::storage(tables, &self.nodes.all, self.ending());
+            self.storage.written_ms =
+                tables.services.all().filter(|document| !document.spec.mounts.is_empty()).map(written).collect();
             self.storage.informed_since_ms = self.informed_since_ms;
             self.problems.set_old();
         }
@@ -271,7 +279,7 @@ impl Decisions {
             if history != History::default() {
                 self.histories.insert(id.clone(), history);
             }
-            if service.volumes.is_some() || service.folders.home.is_some() {
+            if service.volumes.is_some() || service.folders != Folders::default() {
                 self.problems.set_old();
             }
 

@@ -11,7 +11,7 @@
 //! | [`containers`] | what the Docker Engine has, and whether it answers |
 //! | [`listing`] | which containers the engine's list may have wrongly |
 //! | [`own_volumes`] | the named volumes of this machine, and what the other nodes know of them |
-//! | [`own_folders`] | when the agent looks at the folders of the host that singletons write |
+//! | [`folder_survey`], [`own_folders`] | when the agent looks at the folders of the host; which singletons have run there |
 //! | [`holds`] | none: it prepares and stops the tasks whose volumes move |
 //! | [`survey`] | when the engine is asked for its volumes, and what is asked |
 //! | [`late_list`] | whether that list is late, and which volumes it may lack |
@@ -82,6 +82,7 @@ mod containers;
 mod decisions;
 mod empty_homes;
 mod facts;
+mod folder_survey;
 mod fresh_looks;
 mod holds;
 mod known_tasks;

@@ -1,139 +1,31 @@
-//! Keeps the [folders](crate::model::volumes::folders) in the description of this machine up to date: which services have run on them, and
-//! what is at their paths.
+//! Records in the description of this machine which services have run on its [folders](crate::model::volumes::folders).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use gossipd::record::NodeId;
-use tokio::time::Instant;
 
 use super::own_tasks::{OwnTask, OwnTasks};
-use crate::cluster::stamps::Stamp;
 use crate::cluster::{ListedTask, Tables};
 use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
+use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::State;
-use crate::model::volumes::folders::{FolderUse, HostFolder, Interest, Kind, SLOT, Seen};
+use crate::model::volumes::folders::{FolderUse, HostFolder, Kind, SLOT};
 use crate::model::volumes::last_folders::LastUse;
 use crate::model::volumes::machine::Machine;
-use crate::planner::homes::folders::Paths;
 use crate::tasks::expected_folders::{Expectation, ExpectedFolders};
 
-/// Interval of looks at all paths.
-const CALM_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval of looks at a folder that is empty or missing while that matters. No event tells of a copy or a mount.
-const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Folders that a machine remembers although no service mounts them, at most.
-const FORMER_MAX: usize = 256;
+/// A program that fails within this time has not served, in milliseconds. Without a health check, its task counts as running at once.
+const SERVING_MS: u64 = 1_000;
 
-/// When the agent looks at which paths.
-#[derive(Debug, Default)]
-pub(super) struct FolderSurvey {
-    /// The paths that services mount, and whether a slot has used each of them on any machine.
-    wanted: BTreeMap<String, bool>,
-    /// The tables from which they are.
-    read: Option<Stamp>,
-    /// The last look at each path, and whether the folder had uses then.
-    looked: BTreeMap<String, (Instant, bool)>,
-    is_looking: bool,
-}
-
-impl FolderSurvey {
-    /// The paths to look at now.
-    pub(super) fn due(&mut self, tables: &Tables, me: NodeId, machine: &Machine) -> BTreeMap<String, Interest> {
-        if self.read.replace(tables.stamps.all_services) != self.read {
-            self.wanted = wanted_paths(tables, me, machine);
-            self.looked.retain(|path, _| self.wanted.contains_key(path) || machine.folders.contains_key(path));
-        }
-        let mut due = BTreeMap::new();
-        if self.is_looking {
-            return due;
-        }
-
-        for path in self.wanted.keys().chain(machine.folders.keys()) {
-            let folder = machine.folders.get(path);
-            let is_used = folder.is_some_and(|folder| !folder.uses.is_empty());
-            // A look would mount an idle automount, and hang if its file server is dead. The look before a start mounts it.
-            let was_seen_in_use = self.looked.get(path).is_some_and(|(_, was_used)| *was_used);
-            let is_shared = folder.is_some_and(|folder| match folder.kind {
-                Kind::Network => true,
-                Kind::Foreign => is_used && was_seen_in_use && self.wanted.contains_key(path),
-                Kind::Local | Kind::NoFolder | Kind::Unknown => false,
-            });
-            if is_shared {
-                continue;
-            }
-
-            let may_fill =
-                folder.is_none_or(|folder| matches!(folder.kind, Kind::Local | Kind::Unknown) && !folder.has_files);
-            let is_watched = may_fill && self.wanted.get(path) == Some(&true);
-            let interval = if is_watched { WATCH_INTERVAL } else { CALM_INTERVAL };
-            if self.looked.get(path).is_some_and(|(at, was_used)| at.elapsed() < interval && *was_used == is_used) {
-                continue;
-            }
-
-            let interest = match self.looked.insert(path.clone(), (Instant::now(), is_used)) {
-                _ if is_used => Interest::Used,
-                Some(_) if is_watched => Interest::Awaited,
-                _ => Interest::Other,
-            };
-            due.insert(path.clone(), interest);
-        }
-        self.is_looking = !due.is_empty();
-        due
-    }
-
-    /// Takes the result of a look. `asked`: what [`Self::due`] has returned.
-    pub(super) fn seen(
-        &mut self,
-        machine: &mut Machine,
-        asked: &BTreeMap<String, Interest>,
-        all: &BTreeMap<String, Seen>,
-    ) {
-        self.is_looking = false;
-        for (path, seen) in all {
-            let folder = machine.folders.entry(path.clone()).or_default();
-            // A task has started meanwhile, and this look has not identified the disk.
-            if asked.get(path) != Some(&Interest::Used) && !folder.uses.is_empty() {
-                continue;
-            }
-            folder.see(seen);
-
-            let is_wanted = self.wanted.contains_key(path);
-            let is_deleted = seen.kind == Kind::Unknown && !folder.is_missing;
-            let is_needed = match folder.kind {
-                Kind::Network => true,
-                _ if folder.uses.is_empty() => is_wanted && folder.has_files,
-                kind => is_wanted || kind == Kind::Local && !is_deleted,
-            };
-            if !is_needed {
-                machine.folders.remove(path);
-            }
-        }
-
-        let former = machine.folders.iter().filter(|(path, _)| !self.wanted.contains_key(*path));
-        let former = BTreeSet::from_iter(former.map(|(path, folder)| (folder.stamp(), path.clone())));
-        for (_, path) in former.iter().rev().skip(FORMER_MAX) {
-            machine.folders.remove(path);
-        }
-    }
-}
-
-fn wanted_paths(tables: &Tables, me: NodeId, machine: &Machine) -> BTreeMap<String, bool> {
-    let mut wanted = BTreeMap::new();
-    for document in tables.services.all() {
-        let paths = Paths::new(&tables.volumes.machines, &document.id, &document.spec);
-        let Some(paths) = paths.filter(|paths| paths.are_followed() || is_resting(tables, document)) else { continue };
-        for (path, last) in paths.on(me, machine) {
-            *wanted.entry(path).or_default() |= last.is_some_and(|last| last.folder.kind == Kind::Local);
-        }
-    }
-    wanted
+fn has_served(record: &TaskRecord, now_ms: u64) -> bool {
+    let running_ms = (record.state == State::Running).then(|| now_ms.saturating_sub(record.at_ms));
+    running_ms.or(record.served_ms).is_some_and(|served_ms| served_ms >= SERVING_MS || record.is_stopping)
 }
 
 /// Whether a service is scaled to 0, and has had one replica as far as its records tell.
-fn is_resting(tables: &Tables, document: &Document) -> bool {
+pub(super) fn is_resting(tables: &Tables, document: &Document) -> bool {
     document.spec.mode == Mode::Replicated(0)
         && tables.tasks().of_service(&document.id).all(|task| task.record.slot == SLOT)
 }
@@ -151,38 +43,42 @@ impl FolderRecorder<'_> {
     pub(super) fn mount(&mut self, id: &str, document: &Document) -> ExpectedFolders {
         let (tables, mut expected) = (self.tables, ExpectedFolders::default());
         let machines = &tables.volumes.machines;
-        let is_first = self.own.get(id).is_some_and(|task| task.record.slot == SLOT);
-        let paths = Paths::new(machines, &document.id, &document.spec);
-        let Some(paths) = paths.filter(|paths| is_first && paths.are_followed()) else { return expected };
+        let is_first = self.own.get(id).is_some_and(|task| task.record.slot == SLOT) || document.spec.is_job();
+        let paths = tables.paths(&document.id, &document.spec);
+        let Some(paths) = paths.filter(|paths| is_first && (paths.are_followed() || document.spec.is_job())) else {
+            return expected;
+        };
 
-        let home = tables.recorded_folders(document, &paths).home;
-        for (path, last) in paths.on(self.me, self.machine) {
-            let is_home = |last: &LastUse<'_>| {
-                home.as_ref()
-                    .is_some_and(|home| home.node == last.node && home.paths.iter().any(|path| path == last.path))
+        let folders = tables.recorded_folders(document, &paths);
+        let drawn = folders.first.and_then(|first| first.source).filter(|source| source.node == self.me);
+        let home = folders.home.or(drawn);
+        for (source, path, last) in paths.on(self.me, self.machine) {
+            let at_home = last.as_ref().map_or(path.as_str(), |last| last.path);
+            let home = home.as_ref().filter(|home| home.paths.iter().any(|other| other == at_home));
+            let expectation = match (home, self.machine.folders.get(&path).filter(|own| own.is_kept())) {
+                (Some(home), Some(own)) if home.node == self.me => Expectation::Home(Box::new(own.clone())),
+                (Some(_), _) => Expectation::Files,
+                (None, _) if document.spec.is_job() => continue,
+                (None, _) => Expectation::Anything,
             };
-            let expectation = match (&last, self.machine.folders.get(&path)) {
-                (Some(last), Some(own)) if is_home(last) && last.node == self.me => {
-                    Expectation::Home(Box::new(own.clone()))
-                }
-                (Some(last), _) if is_home(last) => Expectation::Files,
-                _ => Expectation::Anything,
-            };
-            let is_recorded =
-                last.as_ref().is_some_and(|last| last.node == self.me && !machines.is_folder_given_up(self.me, &path));
-            if !is_recorded {
-                self.record(&path, last.as_ref(), &document.name, machines.next_folder_stamp(now_unix_ms()), true);
+            let is_own = |last: &LastUse<'_>| last.node == self.me && last.used.service == document.name;
+            let is_given_up = machines.is_folder_given_up(self.me, &path);
+            if !document.spec.is_job() && (is_given_up || !last.as_ref().is_some_and(is_own)) {
+                let is_on_drive = paths.drive(source, |node| tables.excludes(document, node)).is_some();
+                self.record(&path, is_on_drive, &document.name, machines.next_folder_stamp(now_unix_ms()), true);
             }
             expected.0.insert(path, expectation);
         }
         expected
     }
 
-    fn record(&mut self, path: &str, last: Option<&LastUse<'_>>, service: &str, stamp: u64, is_pending: bool) {
+    fn record(&mut self, path: &str, is_on_drive: bool, service: &str, stamp: u64, is_pending: bool) {
         let folder = self.machine.folders.entry(path.to_owned()).or_default();
-        // This machine may never have had the file server mounted.
-        if last.is_some_and(|last| last.folder.kind == Kind::Network) {
+        // This machine may never have had the file server mounted. Otherwise the look before the start tells.
+        if is_on_drive {
             folder.set_kind(Kind::Network);
+        } else if folder.kind == Kind::Network && is_pending {
+            folder.set_kind(Kind::Unknown);
         }
         folder.record(service, stamp, is_pending);
     }
@@ -203,18 +99,25 @@ impl FolderRecorder<'_> {
         for (id, task) in newest.values() {
             self.adopt(id, task);
         }
-        let machines = &self.tables.volumes.machines;
+        let (machines, now_ms) = (&self.tables.volumes.machines, now_unix_ms());
         for (path, folder) in &mut self.machine.folders {
+            // A former home stays on record, so that its old files do not count.
+            let is_local = folder.kind == Kind::Local;
             folder.uses.retain_mut(|used| {
                 let task = newest.get(used.service.as_str()).map(|(_, task)| &task.record);
+                let runs = task.is_some_and(|task| task.state.is_live());
                 used.is_pending &= task.is_none_or(|task| task.container.is_none());
+                if runs || used.ended == 0 {
+                    used.is_unproven &= task.is_some_and(|task| !has_served(task, now_ms));
+                    (used.ended, used.is_changed) = (if runs { 0 } else { now_ms }, false);
+                }
                 // A start that has failed leaves no data, and the next task may try another node.
-                task.is_some_and(|task| task.state.is_live())
-                    || !used.is_pending && !has_moved_on(self.tables, path, used)
+                runs || !used.is_pending && (is_local || !has_moved_on(self.tables, path, used))
             });
+            let is_left = |used: &FolderUse| used.ended > 0 && has_moved_on(self.tables, path, used);
             let is_given_up = machines.folder(self.me, path).map(HostFolder::stamp) == Some(folder.stamp())
                 && machines.is_folder_given_up(self.me, path);
-            if folder.uses.is_empty() || is_given_up {
+            if folder.uses.iter().all(is_left) || is_given_up {
                 folder.forget_disk();
             }
         }
@@ -226,7 +129,7 @@ impl FolderRecorder<'_> {
         let machines = &tables.volumes.machines;
         let Some(present) = tables.services.with_id(&task.service.id) else { return };
         let document = task.document.as_ref().unwrap_or(present);
-        let Some(paths) = Paths::new(machines, &document.id, &document.spec) else { return };
+        let Some(paths) = tables.paths(&document.id, &document.spec) else { return };
         if !present.spec.is_singleton() && !paths.are_followed() && !is_resting(tables, present) {
             return;
         }
@@ -235,7 +138,7 @@ impl FolderRecorder<'_> {
             other.record.slot == SLOT && other.name != id && (other.record.state.is_live() || has_run)
         };
 
-        for (path, last) in paths.on(self.me, self.machine) {
+        for (_, path, last) in paths.on(self.me, self.machine) {
             if self.machine.folders.get(&path).is_some_and(|folder| folder.used_by(&present.name).is_some()) {
                 continue;
             }
@@ -250,7 +153,8 @@ impl FolderRecorder<'_> {
             } else {
                 continue;
             };
-            self.record(&path, last.as_ref(), &present.name, stamp, record.container.is_none());
+            let is_on_drive = last.is_some_and(|last| last.folder.kind == Kind::Network);
+            self.record(&path, is_on_drive, &present.name, stamp, record.container.is_none());
         }
     }
 }
@@ -261,29 +165,3 @@ fn has_moved_on(tables: &Tables, path: &str, used: &FolderUse) -> bool {
     last.is_some_and(|last| last.used.stamp > used.stamp && !last.used.is_pending)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::SharedTables;
-
-    #[tokio::test(start_paused = true)]
-    async fn periodic_survey_skips_paths_that_are_known_as_shared() {
-        let tables = SharedTables::new().snapshot();
-        let mut survey = FolderSurvey { read: Some(tables.stamps.all_services), ..FolderSurvey::default() };
-        let mut machine = Machine::default();
-        for (path, kind) in [("/disk", Kind::Local), ("/nfs", Kind::Network), ("/sshfs", Kind::Foreign)] {
-            let folder = machine.folders.entry(path.to_owned()).or_default();
-            folder.set_kind(kind);
-            folder.record("db", 1, false);
-            survey.wanted.insert(path.to_owned(), false);
-        }
-
-        // An idle automount is foreign until the first look in use has mounted it.
-        for expected in [&["/disk", "/sshfs"][..], &["/disk"]] {
-            let due = survey.due(&tables, NodeId::from_bytes([1; 16]), &machine);
-            assert_eq!(Vec::from_iter(due.keys()), expected);
-            survey.seen(&mut machine, &due, &BTreeMap::new());
-            tokio::time::advance(CALM_INTERVAL).await;
-        }
-    }
-}

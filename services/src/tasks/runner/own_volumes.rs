@@ -15,7 +15,8 @@ use super::decisions::News;
 use super::empty_homes::EmptyHomes;
 use super::fresh_looks::{FreshLooks, Indexes};
 use super::late_list::LateList;
-use super::own_folders::{FolderRecorder, FolderSurvey};
+use super::folder_survey::FolderSurvey;
+use super::own_folders::FolderRecorder;
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};
 use super::survey::Survey;
@@ -341,7 +342,8 @@ impl OwnVolumes {
         let warnings = removal_labels(tables, me, &absent);
         let unlisted = self.late_list.announced();
         let surveyed = self.fresh_looks.surveyed.clone();
-        (Announcement { machine: self.machine.clone(), absent, ending, hearsay, unlisted, surveyed }, warnings)
+        let (machine, surveyed_folders) = (self.machine.clone(), self.folders.surveyed.clone());
+        (Announcement { machine, absent, ending, hearsay, unlisted, surveyed, surveyed_folders }, warnings)
     }
 
     /// Until the first list, the announcement of the last process stays. Returns it with what the engine's folder has told since, if that differs.

@@ -482,6 +482,7 @@ struct Needs {
     free_ports: BTreeSet<PublishedPort>,
     /// The containers of the service in the network `host`. They may also listen on ports that their specs do not name.
     host_containers: BTreeSet<String>,
+    drives: ExpectedFolders,
 }
 
 impl Needs {
@@ -495,6 +496,7 @@ impl Needs {
         Some(Self {
             place: place(own, id, document)?,
             document: Arc::clone(document),
+            drives: ExpectedFolders::on_drives(&own.access.tables.snapshot(), own.me()?, document),
             files: files.map_err(|error| format!("{error:#}")),
             free_ports: &document.spec.host_ports() - &named,
             host_containers: on_host.iter().filter_map(|task| task.record.container.clone()).collect(),
@@ -517,6 +519,7 @@ impl Needs {
         let expanded = Expanded::of(&self.document.content, &self.place.names).map_err(anyhow::Error::msg)?;
         let files = self.files.clone().map_err(anyhow::Error::msg)?;
         check_listeners(&*task.access.engine, &self.free_ports, &self.host_containers).await?;
+        self.drives.check(&self.drives.look(&*task.access.engine).await)?;
         let files = files.read(&task.access.blobs, &expanded.spec, &self.place.names).await?;
         Ok((expanded, files))
     }

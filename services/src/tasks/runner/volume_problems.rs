@@ -46,6 +46,9 @@ impl VolumeProblems {
                     Advice { machines, service: name, slot }.of_wait(&wait).of_nodes(wait.nodes()).of_service(name);
                 waiting.push(Problem { what: format!("task {name}.{slot} {}", problem.what), ..problem });
             }
+            if let Some(place) = &service.folders.off_drive {
+                remarked.push(advice::of_folder_off_drive(machines, name, place).of_nodes([place.0]).of_service(name));
+            }
             for found @ (_, copy, remark) in &remarks(view, &service) {
                 if !matches!(remark, Remark::OtherCopy { .. }) || named_copies.insert(copy.clone()) {
                     remarked.push(advice::of_remark(machines, name, found).of_nodes([copy.0]).of_service(name));

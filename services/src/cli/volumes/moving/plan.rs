@@ -231,7 +231,7 @@ impl Plan {
             service.folder_home(slot.1).filter(|home| home.node != self.to && !home.filled.contains(&self.to))
         {
             bail!(
-                "{name} also writes to the folder {}, which has no files on {to}, and a move copies no folder; copy it, and try again after 5 s; if the task only reads it, mount it with :ro; if the task can start without its files, run 'docker service update --label-add gossipd.volumes={} {}'",
+                "{name} also writes to the folder {}, which has no current files on {to}, and a move copies no folder; copy it, and try again after 5 s, or after a minute on a former home; if the task only reads it, mount it with :ro; if the task can start without its files, run 'docker service update --label-add gossipd.volumes={} {}'",
                 home.paths.join(", "),
                 home.cache_label,
                 slot.0
