@@ -188,3 +188,20 @@ fn nodes_that_have_forgotten_the_writer_in_a_reboot_still_wait_for_it() {
         assert_ne!(db.place(), 2);
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn only_manager_keeps_its_writer_beside_workers_that_have_heard_of_their_drain() {
+    for (managers, drains_first, is_fenced) in [(1, true, false), (1, false, true), (2, true, true)] {
+        trial(1, [3, managers], "folder", async |mut db| {
+            db.start_on(0).await;
+            let drain = || (1..3).for_each(|machine| db.world.begin(machine, DRAIN));
+            drains_first.then(drain);
+            wait(5).await;
+            (1..3).for_each(|machine| db.world.begin(machine, Fault::PowerCut));
+            drain();
+            wait(40).await;
+            assert_eq!(db.load([0]), usize::from(!is_fenced), "{managers} {drains_first}");
+        });
+    }
+}

@@ -9,7 +9,7 @@ use crate::planner::plan::Side;
 
 /// How long contact has to last after a cut until the other nodes have noticed it too, in milliseconds. A single answer ends an
 /// isolation for a moment.
-const STEADY_MS: u64 = 3_000;
+pub(super) const STEADY_MS: u64 = 3_000;
 
 /// A member that has not left, as gossipd lists it.
 #[derive(Debug, Clone, Copy)]

@@ -98,7 +98,7 @@ impl Fence {
             let had_writers = self.has_writers();
             changes.mark_unchanged();
             if matches!(tables.snapshot().standing(), Standing::Current | Standing::Isolated) {
-                self.writers.update(&tables.snapshot());
+                self.writers.update(&tables.snapshot(), self.now_ms());
             }
 
             if self.has_writers() {

@@ -8,9 +8,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use gossipd::api::Member;
-use gossipd::record::{NodeId, Role, Status};
+use gossipd::client::Standing;
+use gossipd::record::{Availability, NodeId, Role, Status};
 use serde::{Deserialize, Serialize};
 
+use super::contact::STEADY_MS;
 use crate::cluster::{ListedTask, Tables};
 use crate::host::files::{if_found, write_file};
 use crate::planner::plan::Side;
@@ -36,6 +38,8 @@ pub(super) struct Writers {
     pub(super) all: BTreeMap<String, Writer>,
     /// What the file contains.
     stored: BTreeMap<String, Writer>,
+    /// Since when each [idle](is_idle) node has been listed as ready without a pause, by the clock of the fence.
+    idle_since_ms: BTreeMap<NodeId, u64>,
 }
 
 /// The writers in a file, and the time of the last contact.
@@ -43,6 +47,12 @@ fn read(file: &Path) -> Result<Option<(BTreeMap<String, Writer>, u64)>> {
     let Some(text) = if_found(fs::read(file))? else { return Ok(None) };
     let contact = fs::metadata(file)?.modified()?.duration_since(UNIX_EPOCH)?;
     Ok(Some((serde_json::from_slice(&text)?, contact.as_millis().try_into()?)))
+}
+
+/// Whether a node takes no task until this node allows it, as this node is the only manager.
+fn is_idle(tables: &Tables, member: &Member) -> bool {
+    let is_worker = |other: &Member| other.is_self || other.status == Status::Left || other.role == Some(Role::Worker);
+    member.availability == Some(Availability::Drain) && tables.members.iter().all(is_worker)
 }
 
 /// See [`Writer::successors`].
@@ -72,11 +82,22 @@ impl Writers {
         });
         let (stored, contact_ms) = found.unzip();
         let stored = stored.unwrap_or_default();
-        (Self { file, all: stored.clone(), stored }, contact_ms)
+        (Self { file, all: stored.clone(), stored, idle_since_ms: BTreeMap::new() }, contact_ms)
     }
 
     /// Takes the tasks of this node from complete tables.
-    pub(super) fn update(&mut self, tables: &Tables) {
+    pub(super) fn update(&mut self, tables: &Tables, now_ms: u64) {
+        let idle = Vec::from_iter(tables.members.iter().filter(|member| is_idle(tables, member)));
+        // A node that is cut off does not learn of its drain.
+        let has_heard = |member: &Member| {
+            let has_lasted = |since_ms: &u64| member.is_shutting_down() || now_ms >= since_ms + STEADY_MS;
+            self.idle_since_ms.get(&member.id).is_some_and(has_lasted)
+        };
+        let ready = idle.iter().filter(|it| it.status == Status::Ready && tables.standing() == Standing::Current);
+        let informed = BTreeSet::from_iter(ready.clone().filter(|member| has_heard(member)).map(|member| member.id));
+        self.idle_since_ms =
+            ready.map(|member| (member.id, self.idle_since_ms.get(&member.id).copied().unwrap_or(now_ms))).collect();
+
         let own = tables.own().into_iter().flat_map(|own| tables.tasks_on(own.id));
         let writer = |task: &ListedTask| {
             // The runner still has to learn why the container has ended.
@@ -84,12 +105,18 @@ impl Writers {
                 return Some(Writer { container: task.record.container.clone(), ..fenced.clone() });
             }
             let data = &task.record.data;
+            let fence_s = data.fence_s?;
+            let mut successors = successors(tables, task);
+            let was_successor = |node| self.all.values().any(|writer| writer.successors.contains(node));
+            for member in idle.iter().filter(|member| informed.contains(&member.id) || !was_successor(&member.id)) {
+                successors.remove(&member.id);
+            }
             let writer = Writer {
-                fence_s: data.fence_s?,
+                fence_s,
                 container: task.record.container.clone(),
                 grace_s: data.grace_s,
                 signal: data.signal.clone(),
-                successors: successors(tables, task),
+                successors,
                 fenced_ms: None,
             };
             (!writer.successors.is_empty()).then_some(writer)
