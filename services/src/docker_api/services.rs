@@ -17,7 +17,9 @@ use crate::model::network::{HOST_NETWORK, Membership};
 use crate::model::stored;
 use crate::model::task::TaskName;
 use crate::status::docker_json::Shown;
+use crate::status::scale_down::await_surplus_writers;
 use crate::status::{Listing, TaskStatus};
+use crate::writes::Refused;
 use crate::writes::checks::Submitted;
 use crate::writes::files::Login;
 use crate::writes::services::{Created, Next};
@@ -155,6 +157,12 @@ impl Api {
         self.writes.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "service", "node", "desired-state", "label", "runtime", "_up-to-date"])?;
+        // Only Docker's client asks so, while it waits after a write.
+        if filters.is_set("_up-to-date") {
+            for service in filters.words("service") {
+                await_surplus_writers(&self.tables, service).await;
+            }
+        }
         let shown = self.shown_state().await;
         let (listing, tables) = (&shown.listing, &shown.listing.tables);
         let services = filters.resolve("service", |service| Some(tables.services.find(service)?.id.clone()));

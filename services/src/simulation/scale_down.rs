@@ -149,3 +149,16 @@ fn scale_down_returns_although_the_kept_tasks_have_finished() {
         assert_eq!(running_at_return(world, &first, "once").await, 0);
     });
 }
+
+#[test]
+fn scale_to_zero_returns_when_the_task_with_data_has_ended_however_short_the_client_watches() {
+    tell([1, 1], async |world, first| {
+        let mut service = database(1, 1);
+        service["UpdateConfig"]["Monitor"] = 1_000_000.into();
+        first.deploy(&service).await.unwrap();
+        wait(8).await;
+        first.scale(VOLUME, 0).await.unwrap();
+        assert_eq!((first.ps(VOLUME).await.len(), world.places(VOLUME).len()), (1, 1), "other questions do not wait");
+        assert_eq!(running_at_return(world, &first, VOLUME).await, 0);
+    });
+}

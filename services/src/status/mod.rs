@@ -9,7 +9,7 @@ pub(crate) mod conflicts;
 pub(crate) mod docker_json;
 pub(crate) mod outages;
 mod pending_ids;
-mod scale_down;
+pub(crate) mod scale_down;
 pub(crate) mod slots;
 mod up_to_date;
 pub(crate) mod update;

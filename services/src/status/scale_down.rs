@@ -2,15 +2,41 @@
 //!
 //! Docker's client returns at once if it reads `completed` after a write. A script that scales a database to 0 would then copy open files.
 //! So no update is shown as completed until the surplus tasks have stopped, and the client waits as it does on a Swarm.
+//! With no replica left, it waits for no task, so the answer to its question waits for those with data.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::Listing;
 use super::update::{Progress, UpdateStatus};
-use crate::cluster::ListedTask;
+use crate::cluster::{ListedTask, SharedTables, Tables};
 use crate::model::document::{Document, Spec as _};
 use crate::model::equality::replaces_tasks;
 use crate::model::service::{Mode, ServiceSpec};
+
+/// The time from a write to the stop signal, and from the kill to the record of the end.
+const STOP_LAG: Duration = Duration::from_secs(5);
+
+/// The longest grace period, in seconds, of the tasks with data that a service no longer wants. None: they have ended, or their nodes are down.
+fn surplus_grace_s(tables: &Tables, reference: &str) -> Option<u64> {
+    let service = tables.services.find(reference).filter(|service| !service.spec.is_job())?;
+    let Mode::Replicated(replicas) = service.spec.mode else { return None };
+    let writes = |task: &&ListedTask| {
+        let is_up = tables.members.get(task.node).is_some_and(|member| member.status.is_up());
+        task.record.slot > replicas && task.record.state.has_begun() && !task.record.data.is_none() && is_up
+    };
+    tables.tasks().of_service(&service.id).filter(writes).map(|task| task.record.data.grace_s).max()
+}
+
+/// Returns when these tasks have ended, or should have.
+pub(crate) async fn await_surplus_writers(tables: &SharedTables, reference: &str) {
+    let Some(grace_s) = surplus_grace_s(&tables.snapshot(), reference) else { return };
+    let (limit, mut changes) = (Duration::from_secs(grace_s).saturating_add(STOP_LAG), tables.changes());
+    let ended = async { drop(changes.wait_for(|tables| surplus_grace_s(tables, reference).is_none()).await) };
+    let _ = timeout(limit, ended).await;
+}
 
 impl Listing {
     /// The `UpdateStatus` of a service that is no job.

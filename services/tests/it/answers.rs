@@ -140,7 +140,7 @@ fn recipe_with(text: &str) -> &'static str {
 }
 
 #[test]
-fn recipe_waits_for_a_task_that_stops_after_the_client_has_returned() {
+fn recipe_and_client_wait_for_a_task_that_stops_slowly() {
     on_machines(
         (1, present_programs()),
         |_| (),
@@ -158,11 +158,17 @@ fn recipe_waits_for_a_task_that_stops_after_the_client_has_returned() {
 
             let (scale, wait) = recipe_with("scale db=0").split_once('\n').unwrap();
             let script = format!(
-                "export DOCKER_HOST=unix://{}/api; cd {}\n{scale} >/dev/null\ncat state; touch may-close\n{wait}\ncat state",
+                "export DOCKER_HOST=unix://{}/api; cd {}\n{scale} --detach >/dev/null\ncat state; touch may-close\n{wait}\ncat state",
                 machine.host.dir.display(),
                 dir.display()
             );
             assert_eq!(machine.sh(&script).trim(), "open\nclosed");
+
+            let state = || std::fs::read_to_string(dir.join("state")).unwrap();
+            machine.swarm.docker("service scale db=1");
+            assert_eq!(state(), "open\n");
+            machine.swarm.docker("service scale db=0");
+            assert_eq!(state(), "closed\n");
         },
     );
 }
