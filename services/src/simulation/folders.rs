@@ -30,8 +30,8 @@ impl Shared {
     }
 
     fn copy_folder(&self, from: usize, to: usize) {
-        let rows = self.lock().folder(from).rows.clone();
-        self.lock().folder(to).rows = rows;
+        let folder = self.lock().folder(from).clone();
+        *self.lock().folder(to) = folder;
     }
 
     /// Starts a database on local folders. Returns its machine, and another machine with its operator.
@@ -230,9 +230,10 @@ fn other_paths_and_replicas_pin_nothing() {
             service["Mode"] = json!({ "Replicated": { "Replicas": replicas } });
             first.deploy(&service).await.unwrap();
             wait(8).await;
-            // The file server is no longer mounted.
+            // The machines are file servers now, and have the files.
             if kind == Kind::Network {
                 world.make_folders(Kind::Local);
+                (0..3).for_each(|machine| _ = world.lock().folder(machine).rows.insert("row".to_owned()));
             }
             for machine in 0..3 {
                 world.begin(machine, DRAIN);
@@ -316,4 +317,116 @@ fn volume_moves_only_to_a_node_that_has_the_files_of_the_folder() {
         world.run_command(other, &command).await.unwrap();
         world.assert_runs_on(other).await;
     });
+}
+
+/// A service of another image with the folder of the database.
+fn other(name: &str) -> Value {
+    let mut service = db();
+    service["Name"] = name.into();
+    service["TaskTemplate"]["ContainerSpec"]["Image"] = name.into();
+    service
+}
+
+#[test]
+#[ignore = "slow"]
+fn first_start_waits_for_the_only_folder_with_files_and_takes_none_of_a_running_writer() {
+    for remedy in ["activate", "forget", "none: two folders have files"] {
+        tell([3, 3], async |world, first| {
+            world.make_folders(Kind::Local);
+            world.lock().folder(1).rows.insert("from before".to_owned());
+            world.lock().folder(2).rows.extend(remedy.starts_with("none").then(|| "log".to_owned()));
+            world.begin(1, DRAIN);
+            first.deploy(&db()).await.unwrap();
+            wait(10).await;
+            if remedy.starts_with("none") {
+                return assert_eq!(world.places(DB), [2]);
+            }
+            let advice = world.remedy(0, "task db.1 waits for node1, which is drained, and has its folder");
+            if remedy == "forget" {
+                world.run_command(0, command_in(&advice, "forget").unwrap()).await.unwrap();
+                return assert_ne!(world.place(DB).await, 1);
+            }
+            world.end(1, DRAIN);
+            first.deploy(&other("db2")).await.unwrap();
+            assert_eq!(world.place(DB).await, 1);
+            assert_ne!(world.place("db2").await, 1);
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn job_with_one_slot_follows_the_folder_of_a_singleton() {
+    tell([3, 3], async |world, _| {
+        let (home, machine, operator) = world.start_db(&db()).await;
+        let mut job = other("backup");
+        (job["Mode"], job["UpdateConfig"]) = (json!({ "ReplicatedJob": {} }), Value::Null);
+        job["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["ReadOnly"] = true.into();
+        world.begin(home, DRAIN);
+        operator.deploy(&job).await.unwrap();
+        wait(10).await;
+        let remedy = world.remedy(machine, &format!("task backup.0 waits for node{home}, which is drained"));
+        assert!(remedy.contains("node activate") && !remedy.contains("forget"), "{remedy}");
+        world.end(home, DRAIN);
+        assert_eq!(world.place("backup").await, home);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn former_home_counts_after_a_copy_or_a_forget_or_if_no_task_has_served_since() {
+    for way in ["copy", "forget", "no task has served"] {
+        tell([3, 3], async |world, _| {
+            let (home, other, operator) = world.start_db(&db()).await;
+            world.lock().machines[other].dockerd.fails_programs = way.starts_with("no");
+            world.copy_folder(home, other);
+            constrain(&operator, other).await;
+            wait(20).await;
+            operator.roll_back(DB).await.unwrap();
+            operator.scale(DB, 0).await.unwrap();
+            constrain(&operator, home).await;
+            wait(5).await;
+            operator.scale(DB, 1).await.unwrap();
+            wait(10).await;
+            if !way.starts_with("no") {
+                let advice = world.remedy(other, &format!("the files on node{home} are from before its move"));
+                match way {
+                    "copy" => world.copy_folder(other, home),
+                    _ => _ = world.run_command(other, command_in(&advice, "forget").unwrap()).await.unwrap(),
+                }
+            }
+            world.assert_runs_on(home).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn start_in_the_mount_point_of_a_drive_fails_and_each_remedy_works() {
+    for remedy in ["mount", "forget", "cache", "files"] {
+        tell([2, 1], async |world, first| {
+            first.deploy(&db()).await.unwrap();
+            let machine = world.place(DB).await;
+            wait(3).await;
+            world.make_folders(Kind::Local);
+            world.crash(machine, DB);
+            wait(15).await;
+            assert_eq!(world.starts(), 1);
+            let (what, _) = world.finding_with(machine, "the network drive of /srv/db is not mounted").unwrap();
+            match remedy {
+                "mount" => world.lock().machines[1].dockerd.folders.clear(),
+                "forget" => _ = world.run_command(0, command_in(&what, "forget").unwrap()).await.unwrap(),
+                "cache" => first.update(DB, |spec| spec["Labels"]["gossipd.volumes"] = remedy.into()).await.unwrap(),
+                _ => _ = world.lock().folder(1).rows.insert("on the server".to_owned()),
+            }
+            assert!(world.within(200, |world| !world.places(DB).is_empty()).await, "{remedy}");
+            wait(5).await;
+            assert_eq!(world.finding_with(0, "was on a network drive").is_some(), remedy == "files");
+            if remedy == "files" {
+                first.update(DB, |spec| spec["Labels"]["gossipd.volumes"] = "shared".into()).await.unwrap();
+                wait(5).await;
+                assert_eq!(world.finding_with(0, "was on a network drive"), None);
+            }
+        });
+    }
 }

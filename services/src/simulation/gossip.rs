@@ -179,7 +179,9 @@ impl Gossipd {
     /// Whether a task of its machine takes traffic.
     pub(super) fn routes_to(&self, task: &str) -> bool {
         let own = self.known.tables[self.me].endpoints.get(&endpoint_id(task));
-        own.is_some_and(|endpoint| endpoint.state == EndpointState::Enabled && endpoint.labels[TASK_LABEL].contains("running"))
+        own.is_some_and(|endpoint| {
+            endpoint.state == EndpointState::Enabled && endpoint.labels[TASK_LABEL].contains("running")
+        })
     }
 
     /// `gossipctl node rm`

@@ -15,6 +15,7 @@ use super::trial::{BROKEN, DRAIN, Trial, assert_fails_with, trial};
 use super::{Machine, Shared, World};
 use crate::docker_api::http::Request;
 use crate::model::mutants::Mutant;
+use crate::model::protocol::AGENT_NUMBER;
 
 /// How long all machines have to be well until a second task has been noticed and stopped.
 const NOTICE: Duration = Duration::from_secs(6);
@@ -277,5 +278,65 @@ fn slot_shows_why_its_replacement_fails_instead_of_the_wait_for_its_node() {
         }
         assert!(shown.iter().any(|task| task.contains("no such image; waits for its restart")), "{shown:?}");
         assert!(!shown.iter().any(|task| task.contains("for its node")), "{shown:?}");
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn original_stays_after_an_even_split_unless_it_has_ended() {
+    for (shape, ends) in [([2, 1], false), ([2, 2], true), ([4, 4], false)] {
+        trial(1, shape, "web", async |mut web| {
+            web.start(1).await;
+            let first = web.place();
+            let half = Vec::from_iter((first..first + shape[0] / 2).map(|machine| machine % shape[0]));
+            web.world.split(half.iter().copied());
+            wait(90).await;
+            // By now, each half takes the other half for failed.
+            let substitute = *web.world.places("web").iter().find(|machine| **machine != first).unwrap();
+            web.world.crash(substitute, "web");
+            wait(10).await;
+            if ends {
+                web.world.have(first, Fault::PowerCut, 1).await;
+            }
+            web.reset();
+            web.world.heal();
+            wait(10).await;
+            assert_eq!((web.place() == first, web.starts()), (!ends, 0), "{shape:?}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn singleton_keeps_its_slot_for_five_minutes_without_its_agent() {
+    for (further, seconds) in [(None, 290), (Some(DRAIN), 0), (Some(Fault::FullDisk), 0)] {
+        trial(1, [3, 3], "web", async |mut web| {
+            web.start(1).await;
+            let (first, other) = (web.place(), (web.place() + 1) % 3);
+            web.world.begin(first, Fault::Agent);
+            further.into_iter().for_each(|fault| web.world.begin(first, fault));
+            wait(seconds).await;
+            assert_eq!(web.starts(), 0);
+            if further.is_none() {
+                assert!(web.world.finding_with(other, &format!("the tasks on node{first} is unknown")).is_some());
+                let tasks = web.world.operator(other).unwrap().ps("web").await;
+                assert!(matches!(&tasks[..], [task] if task.ends_with("replaced after five minutes")), "{tasks:?}");
+            }
+            wait(25).await;
+            assert_eq!(web.starts(), 1, "{further:?}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn singleton_follows_the_former_rules_beside_an_earlier_agent() {
+    trial(1, [3, 3], "web", async |mut web| {
+        web.start(1).await;
+        web.world
+            .change_members(|machine, member| member.services_agent = Some(AGENT_NUMBER - u16::from(machine == 0)));
+        web.world.begin(web.place(), Fault::Agent);
+        wait(25).await;
+        assert_eq!(web.starts(), 1);
     });
 }

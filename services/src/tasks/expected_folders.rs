@@ -12,6 +12,7 @@ use super::access::Interrupted;
 use crate::cluster::Tables;
 use crate::engine::api::Engine;
 use crate::model::document::Document;
+use crate::model::mutants::Mutant;
 use crate::model::volumes::folders::{HostFolder, Interest, Kind, Seen};
 use crate::planner::advice::of_bare_mount_point;
 
@@ -44,8 +45,9 @@ impl ExpectedFolders {
         let (Some(paths), Some(machine)) = (paths, machines.get(me)) else { return Self::default() };
         let on_drive = |(source, path, _): (&str, String, _)| {
             let drive = paths.drive(source, |node| tables.excludes(document, node))?;
+            let is_needed = !document.spec.is_cache(source) && !Mutant::StartsInMountPoint.is_active();
             let error = of_bare_mount_point(machines, &path, &drive);
-            Some((path, Expectation::Drive(error)))
+            is_needed.then_some((path, Expectation::Drive(error)))
         };
         Self(paths.on(me, machine).into_iter().filter_map(on_drive).collect())
     }
@@ -68,7 +70,8 @@ impl ExpectedFolders {
                 Expectation::Home(recorded) => seen.get(path).is_some_and(|seen| !recorded.lacks_disk(seen)),
                 Expectation::Files => seen.get(path).is_some_and(|seen| seen.root.has_files),
                 Expectation::Drive(error) => {
-                    let is_bare = |seen: &Seen| matches!(seen.kind, Kind::Local | Kind::Unknown) && !seen.root.has_files;
+                    let is_bare =
+                        |seen: &Seen| matches!(seen.kind, Kind::Local | Kind::Unknown) && !seen.root.has_files;
                     ensure!(!seen.get(path).is_none_or(is_bare), "{error}");
                     true
                 }

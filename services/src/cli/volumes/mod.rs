@@ -101,9 +101,7 @@ fn find(machines: &Machines, reference: &str, volume: &str) -> Result<NodeId> {
     let named = machines.iter().filter(|(node, machine)| {
         machine.hostname == reference || !reference.is_empty() && node.to_string().starts_with(reference)
     });
-    let has_it = |machine: &Machine| {
-        machine.volumes.contains_key(volume) || machine.folders.contains_key(volume)
-    };
+    let has_it = |machine: &Machine| machine.volumes.contains_key(volume) || machine.folders.contains_key(volume);
     let found: Vec<_> = named.filter(|(_, machine)| has_it(machine)).map(|(node, _)| node).collect();
     match found[..] {
         [node] => Ok(node),

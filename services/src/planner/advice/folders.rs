@@ -7,8 +7,8 @@ use crate::model::fields::{CACHE, SHARED};
 use crate::model::problem::Problem;
 use crate::model::volumes::folders::SLOT;
 use crate::model::volumes::known::Machines;
-use crate::planner::homes::{Cause, Place};
 use crate::planner::homes::folders::FolderHome;
+use crate::planner::homes::{Cause, Place};
 
 impl Advice<'_> {
     /// `cause`: why the node takes no task; none: the volumes of the task are on another node.
@@ -87,7 +87,9 @@ pub(crate) fn of_folder_off_drive(machines: &Machines, service: &str, (node, pat
     let (name, forget) = (machines.name(*node), forget_command(machines, *node, std::slice::from_ref(path)));
     let shared = Advice { machines, service, slot: SLOT }.label(SHARED);
     problem(
-        format!("task {service}.{SLOT} has started on local files in {path} on {name}, but that path was on a network drive"),
+        format!(
+            "task {service}.{SLOT} has started on local files in {path} on {name}, but that path was on a network drive"
+        ),
         format!(
             "mount the drive, and restart the task. If {name} is the file server: '{shared}'. If the data has moved there for good, scale the service to 0, and run '{forget}'"
         ),

@@ -28,6 +28,8 @@ pub(crate) struct Folders {
     pub(crate) home: Option<FolderHome>,
     /// The slot has no home, and a machine may have its files.
     pub(crate) first: Option<FirstStart>,
+    /// The service is a job that would follow a singleton with one of its paths.
+    pub(crate) may_follow: bool,
     /// Without a home: the nodes that may have its files.
     pub(crate) preferred: BTreeSet<NodeId>,
     /// No other machine reaches any path that its last task has written.
@@ -109,7 +111,8 @@ impl<'a> Paths<'a> {
             return None;
         }
         let own_ms = folder.used_by(&self.spec.name).map_or(0, FolderUse::until_ms);
-        let counts = |used: &&FolderUse| !used.is_changed && (used.service == self.spec.name || used.until_ms() > own_ms);
+        let counts =
+            |used: &&FolderUse| !used.is_changed && (used.service == self.spec.name || used.until_ms() > own_ms);
         let later = |used| self.machines.later_folder(used, |node, machine| self.path(source, node, machine));
         folder.uses.iter().filter(counts).filter_map(later).max_by_key(|found| found.used.stamp)
     }
@@ -124,7 +127,6 @@ impl<'a> Paths<'a> {
         let has_run = |folder: &HostFolder| folder.uses.iter().any(|used| !used.is_pending);
         let own = self.last(source).and_then(|last| all().find(|(node, ..)| *node == last.node));
         match own.or_else(|| all().filter(|(.., folder)| has_run(folder)).max_by_key(|(.., folder)| folder.stamp())) {
-            _ if self.spec.is_cache(source) || Mutant::StartsInMountPoint.is_active() => None,
             Some(last) => on_drive(last),
             None => all().filter(|(node, ..)| !is_excluded(*node)).find_map(on_drive),
         }
@@ -190,7 +192,8 @@ impl<'a> Paths<'a> {
             }
         }
         let Some(node) = kept.iter().max_by_key(|(_, last)| last.used.stamp).map(|(_, last)| last.node) else {
-            return Folders { are_local, off_drive, ..self.without_home(&open, around) };
+            let may_follow = self.spec.is_job() && !open.is_empty();
+            return Folders { are_local, off_drive, may_follow, ..self.without_home(&open, around) };
         };
 
         kept.retain(|(_, last)| last.node == node);
@@ -221,10 +224,11 @@ impl Folders {
         match (&self.home, of_volumes) {
             (_, Some(waits @ Home::Waits(_))) => Some(waits),
             (Some(home), of_volumes) => Some(home.narrow(view, service, of_volumes.as_ref())),
-            (None, None) => first(&Nodes::default()).or((!self.preferred.is_empty()).then(|| preferring(Nodes::default()))),
-            (None, Some(Home::Anywhere(nodes))) => first(&nodes).or_else(|| {
-                Some(if self.preferred.is_empty() { Home::Anywhere(nodes) } else { preferring(nodes) })
-            }),
+            (None, None) => {
+                first(&Nodes::default()).or((!self.preferred.is_empty()).then(|| preferring(Nodes::default())))
+            }
+            (None, Some(Home::Anywhere(nodes))) => first(&nodes)
+                .or_else(|| Some(if self.preferred.is_empty() { Home::Anywhere(nodes) } else { preferring(nodes) })),
             (None, of_volumes) => of_volumes,
         }
     }

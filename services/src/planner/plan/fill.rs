@@ -110,9 +110,10 @@ impl Planner<'_> {
         let is_first = || service.volumes.is_some() && !matches!(self.home(slot), Home::Own(_));
         (view.may_fill(service) || view.is_still() && self.may_start_alone(slot))
             && view.has_majority_for(service)
-            && (!service.has_data() && !service.runs_once || view.is_informed(is_first() || service.folders.first.is_some()))
+            && (!service.has_data() && !service.runs_once
+                || view.is_informed(is_first() || service.folders.first.is_some()))
             && (service.restart.after_success || view.has_listened())
-            && !(service.is_stack_growing && is_first())
+            && !(service.is_stack_growing && (is_first() || service.folders.may_follow))
             && !self.may_have_unknown_writer()
     }
 

@@ -153,7 +153,9 @@ impl<'a> Planner<'a> {
         };
         let must_end = service.has_one_task_per_slot() && self.is_replaced(task);
         let is_provisional = service.runs_alone && task.rank == PROVISIONAL;
-        if must_end || !is_provisional && others().filter(serving).any(is_beaten) && !Mutant::NeitherGivesWay.is_active() {
+        if must_end
+            || !is_provisional && others().filter(serving).any(is_beaten) && !Mutant::NeitherGivesWay.is_active()
+        {
             return stop(task, Reason::Duplicate);
         }
         let is_outdated = task.version < service.version;

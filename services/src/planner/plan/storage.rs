@@ -187,7 +187,7 @@ impl Planner<'_> {
         })
     }
 
-    /// The node of a task that may still write where a claimed one will: its service or its node was removed.
+    /// The node of a task that may still write where a claimed one will: its service rests or was removed, or its node was.
     pub(super) fn earlier_writer(&self, claim: &Task) -> Option<NodeId> {
         let Self { view, service, .. } = self;
         if claim.data.is_none() {

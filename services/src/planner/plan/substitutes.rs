@@ -25,7 +25,8 @@ impl View<'_> {
     /// Whether a task keeps its slot although its node lacks an agent.
     pub(crate) fn outlasts_agent(&self, task: &Task, service: &Service) -> bool {
         let is_awaited = |node: &Node| {
-            node.can_store && node.awaited_since_ms.is_some_and(|since_ms| !self.clock.is_over(since_ms, AGENT_LIMIT_MS))
+            node.can_store
+                && node.awaited_since_ms.is_some_and(|since_ms| !self.clock.is_over(since_ms, AGENT_LIMIT_MS))
         };
         service.runs_alone
             && task.state == State::Running

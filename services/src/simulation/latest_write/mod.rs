@@ -94,6 +94,7 @@ impl User {
     async fn deploy(&mut self, file: StackFile, prunes: bool) -> bool {
         self.world.lock().note(&format!("deploy {file:?}, prune {prunes}"));
         self.files.push(file);
+        self.world.lock().writes().has_shared |= file.has_role;
         self.note_edit();
         let Some(operator) = self.world.operator(self.manager) else { return false };
         let mut services = file.services(self.store);
@@ -223,7 +224,10 @@ impl User {
         let tables = operator.api.tables.snapshot();
         let allows = |machine: &usize| {
             let member = tables.members.get(super::node_id(*machine)).unwrap();
-            tables.services.named(service).is_some_and(|it| it.spec.placement.allows(member, crate::model::protocol::Rules::LATEST))
+            tables
+                .services
+                .named(service)
+                .is_some_and(|it| it.spec.placement.allows(member, crate::model::protocol::Rules::LATEST))
         };
         let allowed = self.world.lock().all().find(allows).unwrap_or(0);
         if let Some(other) = quoted("docker service rm ") {
@@ -239,7 +243,7 @@ impl User {
             }
         } else if let Some(line) = command_in(remedy, "move") {
             let _ = self.world.run_command(self.manager, &line.replace("NODE", &format!("node{allowed}"))).await;
-        } else if remedy.contains("mount") {
+        } else if what.contains("is not mounted: mount it") {
             self.world.lock().machines.iter_mut().for_each(|machine| machine.dockerd.folders.clear());
         }
     }
@@ -251,7 +255,11 @@ impl User {
             let done = world.machines.iter().flat_map(|machine| &machine.dockerd.completed);
             let is_done = done.into_iter().any(|(id, ..)| *id == service.id);
             let count = world.programs(&service.name).count();
-            let is_right = if service.spec.is_job() { is_done } else { service.spec.mode == Mode::Replicated(u32::try_from(count).unwrap()) };
+            let is_right = if service.spec.is_job() {
+                is_done
+            } else {
+                service.spec.mode == Mode::Replicated(u32::try_from(count).unwrap())
+            };
             wanted.extend((!is_right).then(|| service.name.clone()));
         }
         // The job waits for a database that has never run.
@@ -267,7 +275,8 @@ impl User {
         let mut good_looks = 0;
         while good_looks < 5 && self.world.lock().broken.is_none() {
             wait(2).await;
-            let reports = self.world.lock().machines.iter().map(|machine| machine.gossipd.reports.clone()).collect::<Vec<_>>();
+            let reports =
+                self.world.lock().machines.iter().map(|machine| machine.gossipd.reports.clone()).collect::<Vec<_>>();
             let waits = |(what, _): &&(String, String)| what.contains(" waits") && !what.contains("its writer");
             let of_drive = reports.iter().flat_map(|all| all.values()).find(|(what, _)| what.contains("network drive"));
             let finding = reports[self.manager].values().find(waits).or(of_drive).cloned();

@@ -40,6 +40,8 @@ pub(in crate::simulation) struct Writes {
     on_drive: BTreeMap<String, bool>,
     /// The services that have confirmed a write.
     pub(super) served: BTreeSet<String>,
+    /// A stack file has had a second writer.
+    pub(super) has_shared: bool,
     /// The machine of the latest write.
     holder: Option<usize>,
     /// Machines with a copy of the folder on which no task has served.
@@ -80,6 +82,7 @@ impl Writes {
             drive: BTreeSet::new(),
             on_drive: BTreeMap::new(),
             served: BTreeSet::new(),
+            has_shared: false,
             holder: None,
             copies: BTreeSet::new(),
             was_silent: false,
@@ -194,9 +197,8 @@ impl World {
         let (id, on_drive) = (format!("id of {task}"), self.machines[machine].dockerd.folders.is_empty());
         writes.on_drive.insert(id.clone(), on_drive);
         if writes.store == Store::Memory {
-            let may_replace = |lost: &usize| {
-                is_recent(writes.could_replace[machine][*lost]) || is_recent(writes.released[*lost])
-            };
+            let may_replace =
+                |lost: &usize| is_recent(writes.could_replace[machine][*lost]) || is_recent(writes.released[*lost]);
             if writes.originals.values().any(may_replace) {
                 writes.originals.insert(id, machine);
             }
@@ -221,11 +223,14 @@ impl World {
         if found == latest {
             return;
         }
-        let is_first = writes.store != Store::Volume && !writes.served.contains(&spec.name);
-        let is_chosen = is_first && writes.store == Store::Folder && spec.placement.has_constraints();
-        let is_unknown = writes.served.is_empty() && (writes.was_silent || spec.placement.has_constraints());
+        let is_first = !writes.served.contains(&spec.name);
+        // A first constraint can keep a service apart from the volume of another service.
+        let may_choose = writes.store == Store::Folder || writes.store == Store::Volume && writes.has_shared;
+        let is_chosen = is_first && may_choose && spec.placement.has_constraints();
+        let is_unseen = writes.served.is_empty() && writes.store != Store::Volume;
+        let is_unknown = is_unseen && (writes.was_silent || spec.placement.has_constraints());
         let is_ambiguous = writes.copies.contains(&machine) || is_first && !writes.copies.is_empty();
-        if !(is_chosen || is_first && is_unknown || is_ambiguous) {
+        if !(is_chosen || is_unknown || is_ambiguous) {
             self.report(format!("older files: {task} starts on node{machine} with write {found} of {latest}"));
         } else if is_database(spec) {
             self.note(&format!("{task} goes on with write {found} of {latest}"));

@@ -73,11 +73,12 @@ impl FolderRecorder<'_> {
     }
 
     fn record(&mut self, path: &str, is_on_drive: bool, service: &str, stamp: u64, is_pending: bool) {
+        let is_given_up = self.tables.volumes.machines.is_folder_given_up(self.me, path);
         let folder = self.machine.folders.entry(path.to_owned()).or_default();
         // This machine may never have had the file server mounted. Otherwise the look before the start tells.
         if is_on_drive {
             folder.set_kind(Kind::Network);
-        } else if folder.kind == Kind::Network && is_pending {
+        } else if folder.kind == Kind::Network && is_pending && (is_given_up || folder.uses.is_empty()) {
             folder.set_kind(Kind::Unknown);
         }
         folder.record(service, stamp, is_pending);
@@ -164,4 +165,3 @@ fn has_moved_on(tables: &Tables, path: &str, used: &FolderUse) -> bool {
     let last = tables.volumes.machines.last_folder(&used.service, |_, _| path.to_owned());
     last.is_some_and(|last| last.used.stamp > used.stamp && !last.used.is_pending)
 }
-

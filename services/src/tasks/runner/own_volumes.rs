@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::decisions::News;
 use super::empty_homes::EmptyHomes;
+use super::folder_survey::FolderSurvey;
 use super::fresh_looks::{FreshLooks, Indexes};
 use super::late_list::LateList;
-use super::folder_survey::FolderSurvey;
 use super::own_folders::FolderRecorder;
 use super::own_tasks::OwnTasks;
 use super::steps::{Mounting, Steps};

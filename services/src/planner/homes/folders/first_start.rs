@@ -39,10 +39,8 @@ pub(crate) struct FirstStart {
     pub(super) slot: u32,
     /// A path at which the agents have to look first.
     path: String,
-    /// The machine with the files.
+    /// The machine with the files, if the path is empty on all other nodes. Otherwise the slot only prefers it.
     pub(crate) source: Option<FolderHome>,
-    /// The path is empty on all other nodes.
-    waits: bool,
 }
 
 /// A local folder that may have the files of a slot.
@@ -65,7 +63,8 @@ struct Draw<'a> {
 impl<'a> Paths<'a> {
     fn candidates(&self, source: &str, around: &dyn Surroundings) -> Vec<Candidate<'a>> {
         let counts = |(node, path, folder): &(NodeId, &String, &HostFolder)| {
-            let may_have_files = folder.has_files || folder.is_missing || folder.uses.iter().any(|used| used.ended == 0);
+            let may_have_files =
+                folder.has_files || folder.is_missing || folder.uses.iter().any(|used| used.ended == 0);
             folder.kind == Kind::Local
                 && may_have_files
                 && around.is_listed(*node)
@@ -74,12 +73,20 @@ impl<'a> Paths<'a> {
                 && self.moved_to(source, folder).is_none()
         };
         let mut all = Vec::from_iter(self.everywhere(source).filter(counts));
+        // Of two services with one path, only one may write files.
+        if all.iter().any(|(.., folder)| folder.is_kept() && folder.has_files) {
+            all.retain(|(.., folder)| folder.has_files || folder.is_missing);
+        }
         all.sort_by_key(|(.., folder)| Reverse(folder.stamp()));
         all.into_iter().map(|(node, path, folder)| Candidate { node, path, folder }).collect()
     }
 
     /// A singleton takes the home of a service that has ended, or else the only folder with files.
-    fn draw_singleton(&self, all: &[Candidate<'a>], around: &dyn Surroundings) -> (Option<Candidate<'a>>, Vec<Candidate<'a>>) {
+    fn draw_singleton(
+        &self,
+        all: &[Candidate<'a>],
+        around: &dyn Surroundings,
+    ) -> (Option<Candidate<'a>>, Vec<Candidate<'a>>) {
         // The folder of a running writer is its own, unless the service that has ended has shared it.
         let is_open = |Candidate { node, path, folder }: &&Candidate<'_>| {
             let (running, ended): (Vec<&FolderUse>, Vec<_>) =
@@ -96,7 +103,11 @@ impl<'a> Paths<'a> {
     }
 
     /// A job follows the only singleton that runs on a path, or else goes where such a singleton would.
-    fn draw_job(&self, all: &[Candidate<'a>], around: &dyn Surroundings) -> (Option<Candidate<'a>>, Vec<Candidate<'a>>) {
+    fn draw_job(
+        &self,
+        all: &[Candidate<'a>],
+        around: &dyn Surroundings,
+    ) -> (Option<Candidate<'a>>, Vec<Candidate<'a>>) {
         let runs = |it: &&Candidate<'_>| it.folder.uses.iter().any(|used| around.wants(&used.service, it.path));
         let running = Vec::from_iter(all.iter().filter(runs).copied());
         match running[..] {
@@ -144,10 +155,10 @@ impl<'a> Paths<'a> {
         let first = FirstStart {
             slot: if self.spec.is_job() { 0 } else { SLOT },
             path: source.clone(),
-            source: chosen.map(home),
-            waits: is_alone && chosen.is_some_and(|it| !OF_SYSTEM.contains(&it.path.as_str())),
+            source: chosen.filter(|it| is_alone && !OF_SYSTEM.contains(&it.path.as_str())).map(home),
         };
-        let preferred = chosen.filter(|it| around.is_ready(it.node)).map_or(open, |it| vec![it]);
+        let preferred =
+            chosen.filter(|it| around.is_ready(it.node) && !it.folder.is_missing).map_or(open, |it| vec![it]);
         Folders { first: Some(first), preferred: preferred.iter().map(|it| it.node).collect(), ..Folders::default() }
     }
 }
@@ -159,12 +170,13 @@ impl FirstStart {
         let is_late = |(node, services): &(&NodeId, &BTreeSet<String>)| {
             service.eligible.len() > 1 && service.eligible.contains(node) && !services.contains(&service.id)
         };
-        let is_new = || storage.written_ms.get(&service.id).is_none_or(|(_, ms)| !view.clock.is_over(*ms, SURVEY_WAIT_MS));
+        let is_new =
+            || storage.written_ms.get(&service.id).is_none_or(|(_, ms)| !view.clock.is_over(*ms, SURVEY_WAIT_MS));
         if let Some((node, _)) = storage.surveyed_folders.iter().find(is_late).filter(|_| is_new()) {
             return Some(Home::Waits(Wait::Unsurveyed((*node, self.path.clone()))));
         }
 
-        let source = self.source.as_ref().filter(|_| self.waits)?;
+        let source = self.source.as_ref()?;
         match (source.obstacle(view, service), nodes.excluded.contains(&source.node)) {
             (None, false) => Some(Home::Found(source.node)),
             (cause, _) => Some(Home::Waits(Wait::Folder { home: source.clone(), cause })),
