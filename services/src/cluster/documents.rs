@@ -12,6 +12,7 @@
 //! # Writes that meet
 //! * A removal of many pieces needs several writes, and the first one deletes the head. If a further one has deleted a piece of a later
 //!   head, the document is removed all the same ([`Documents::is_lost`]).
+//! * The text of a write that has lost stays in its pieces, too. So readers can tell what the winner has [undone](Document::undone).
 //! * The text of a network whose head has lost stays in its pieces. Readers [merge](Spec::merge) it into the network that has won.
 //!
 //! # Format
@@ -35,8 +36,9 @@ use serde_json::Value;
 use super::names::Names;
 use super::writer::Writer;
 use crate::model::cuts::Cuts;
-use crate::model::document::{Document, Spec};
+use crate::model::document::{Document, Spec, Undone};
 use crate::model::ids::fnv1a;
+use crate::model::json::differences;
 use crate::model::mutants::Mutant;
 use crate::model::protections::Protections;
 use crate::model::protocol::Rules;
@@ -87,6 +89,12 @@ struct Head {
     /// See [`Document::cuts`]. gossipd 0.4.0 does not write them.
     #[serde(default, skip_serializing_if = "Cuts::is_empty")]
     cuts: Cuts,
+    /// See [`Document::rivals`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    rivals: Vec<String>,
+    /// A hash of the pieces of all other writers, as its writer knew them. gossipd 0.11.0 writes neither this nor the rivals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    seen: Option<u32>,
 }
 
 impl Head {
@@ -156,10 +164,12 @@ pub(crate) enum Previous {
     Failed,
     /// What was the previous content before the write.
     Kept,
+    /// There is none.
+    Dropped,
 }
 
 /// How a document is written.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Change {
     /// Since the Unix epoch.
     pub(crate) now_ms: u64,
@@ -176,6 +186,8 @@ pub(crate) struct Change {
     pub(crate) rules: u16,
     /// The slots that a scale keeps, if it has to be among the [cuts](Document::cuts).
     pub(crate) cut: Option<u32>,
+    /// See [`Document::rivals`]. None: they stay.
+    pub(crate) rivals: Option<Vec<String>>,
 }
 
 impl Change {
@@ -189,6 +201,7 @@ impl Change {
             is_separated: false,
             rules: Rules::LATEST as u16,
             cut: None,
+            rivals: None,
         }
     }
 }
@@ -212,6 +225,11 @@ pub(crate) struct Documents<T = ServiceSpec> {
 /// What a node is called in the names of its pieces.
 pub(crate) fn writer_name(node: NodeId) -> String {
     node.to_string().chars().take(8).collect()
+}
+
+/// That name in the name of a piece, or of its place.
+fn writer_of(key: &str) -> &str {
+    key.split('/').nth(1).unwrap_or_default()
 }
 
 /// The text in pieces, at boundaries of characters.
@@ -278,15 +296,53 @@ impl<T: Spec> Documents<T> {
         if fnv1a(text.bytes()) == location.sum { serde_json::from_str(&text).ok() } else { None }
     }
 
-    /// The texts in the pieces of a name, but for the one at this location. Each ends where its JSON does.
+    /// The text in the pieces at a place. It ends where its JSON does.
+    fn text_at(&self, at: &str) -> Option<Value> {
+        let piece = |n| self.registers.get(&format!("{at}/{n}"))?.value.as_deref();
+        let text: String = (0..BYTES_MAX).map_while(piece).collect();
+        serde_json::Deserializer::from_str(&text).into_iter().next()?.ok()
+    }
+
+    /// The texts in the pieces of a name, but for the one at this location.
     fn other_texts(&self, name: &str, own: &Location) -> Vec<Value> {
-        let pieces = self.pieces(name).filter_map(|key| key.strip_suffix("/0")).filter(|at| *at != own.at);
-        let text = |at: &str| {
-            let piece = |n| self.registers.get(&format!("{at}/{n}"))?.value.as_deref();
-            let text: String = (0..BYTES_MAX).map_while(piece).collect();
-            serde_json::Deserializer::from_str(&text).into_iter().next()?.ok()
-        };
-        pieces.filter_map(text).collect()
+        let places = self.pieces(name).filter_map(|key| key.strip_suffix("/0")).filter(|at| *at != own.at);
+        places.filter_map(|at| self.text_at(at)).collect()
+    }
+
+    /// The pieces of a name that other writers than this one have filled.
+    fn pieces_of_others<'a>(
+        &'a self,
+        name: &'a str,
+        writer: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a SpecEntry)> {
+        let keys = self.pieces(name).filter(move |key| writer_of(key) != writer);
+        keys.filter_map(|key| Some((key, &**self.registers.get(key)?)))
+    }
+
+    /// See [`Head::seen`].
+    fn hash_of_others(&self, name: &str, writer: &str) -> u32 {
+        let pieces = self.pieces_of_others(name, writer);
+        let hash =
+            fnv1a(pieces.flat_map(|(key, entry)| key.bytes().chain(entry.value.iter().flat_map(|it| it.bytes()))));
+        u32::try_from(hash >> 32).unwrap_or(0)
+    }
+
+    /// The last write of another manager that the writer of a head had not seen. `contents`: the present and the previous one.
+    fn undone(&self, name: &str, head: &Head, contents: [Option<&Value>; 2]) -> Option<Undone> {
+        let own = writer_of(&head.text.at);
+        head.seen.filter(|seen| *seen != self.hash_of_others(name, own))?;
+        let firsts = self.pieces_of_others(name, own).filter_map(|(key, entry)| Some((key.strip_suffix("/0")?, entry)));
+        let mut firsts = Vec::from_iter(firsts);
+        firsts.sort_by_key(|(_, entry)| entry.version);
+        let latest = BTreeMap::from_iter(firsts.into_iter().map(|(at, entry)| (writer_of(at), (at, entry))));
+        let unseen = latest.into_values().filter(|(at, _)| head.previous.as_ref().is_none_or(|seen| seen.at != *at));
+        let (at, entry) = unseen.max_by_key(|(_, entry)| entry.version)?;
+
+        let lost = self.text_at(at)?;
+        let [present, previous] = contents.map(|content| content.map(|content| differences(&lost, content)));
+        let mut fields = present?;
+        fields.retain(|field| previous.as_ref().is_none_or(|changed| changed.contains(field)));
+        (!fields.is_empty()).then(|| Undone { by: entry.by, at: entry.at.clone(), fields })
     }
 
     /// The registers with pieces of a name.
@@ -362,7 +418,9 @@ impl<T: Spec> Documents<T> {
             self.other_texts(name, &head.text).iter().for_each(|other| spec.merge(other));
         }
         let is_as_created = head.previous.is_none() && Rules::of(head.text.rules) >= Rules::V3;
+        let previous = head.previous.as_ref().and_then(|previous| self.text(previous));
         Some(Document {
+            undone: self.undone(name, &head, [Some(&content), previous.as_ref()]),
             is_separated: head.is_separated || is_as_created || Protections::of(&head.id).is_some(),
             name: name.to_owned(),
             index: entry.version,
@@ -372,11 +430,12 @@ impl<T: Spec> Documents<T> {
             failed_version: head.failed_version,
             rules: head.text.rules,
             updated_at: entry.at.clone(),
-            previous: head.previous.as_ref().and_then(|previous| self.text(previous)),
+            previous,
             spec,
             content,
             id: head.id,
             cuts: head.cuts,
+            rivals: head.rivals,
         })
     }
 
@@ -485,7 +544,8 @@ impl<T: Spec> Documents<T> {
         (content, index): (&Value, u64),
         change: Change,
     ) -> Result<Draft> {
-        let Change { now_ms, replaces_tasks, is_retry, previous, is_rollback, is_separated, rules, cut } = change;
+        let Change { now_ms, replaces_tasks, is_retry, previous, is_rollback, is_separated, rules, cut, rivals } =
+            change;
         let text = content.to_string();
         ensure!(text.len() <= BYTES_MAX, "the spec has {} bytes; up to {BYTES_MAX} are possible", text.len());
         let known = self.head(name);
@@ -524,7 +584,13 @@ impl<T: Spec> Documents<T> {
             text,
             is_separated: is_separated || before.as_ref().is_some_and(|head| head.is_separated),
             failed_version: before.as_ref().filter(|_| previous == Previous::Failed).map(|head| head.version),
-            previous: before.and_then(|head| if previous == Previous::Kept { head.previous } else { Some(head.text) }),
+            rivals: rivals.or_else(|| Some(before.as_ref()?.rivals.clone())).unwrap_or_default(),
+            seen: Some(self.hash_of_others(name, &own)),
+            previous: before.and_then(|head| match previous {
+                Previous::Replaced | Previous::Failed => Some(head.text),
+                Previous::Kept => head.previous,
+                Previous::Dropped => None,
+            }),
             is_rollback,
             begun: None,
         };
@@ -587,6 +653,8 @@ mod tests {
             failed_version: None,
             begun: None,
             is_separated: false,
+            rivals: Vec::new(),
+            seen: None,
         })
         .unwrap()
     }

@@ -51,6 +51,8 @@ impl Tables {
             rules: self.services.previous_rules(&service.name).unwrap_or(service.rules),
             is_separated: service.is_separated,
             cuts: Default::default(),
+            rivals: Vec::new(),
+            undone: None,
         })
     }
 

@@ -112,8 +112,11 @@ pub(crate) fn storage(tables: &Tables, nodes: &BTreeMap<NodeId, Node>, mut endin
     ending.extend(heard.flat_map(|(_, announcement)| announcement.ending.iter().cloned()));
     let writers = tables.tasks().writers();
     // A service that this version cannot read exists all the same.
-    let orphans = writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name));
-    let departed = ending.iter().map(|writer| &writer.service.0).filter(|id| tables.services.with_id(id).is_none());
+    let rests = |id: &str| tables.services.with_id(id).is_some_and(|service| !service.spec.wants_tasks());
+    let orphans =
+        writers.filter(|task| !tables.services.exists(&task.service_id, &task.service_name) || rests(&task.service_id));
+    let departed = ending.iter().map(|writer| &writer.service.0);
+    let departed = departed.filter(|id| tables.services.with_id(id).is_none() || rests(id));
     let removed = orphans.map(|task| &task.service_id).chain(departed).cloned().collect();
     let user = |document: &Arc<Document>| {
         let (version, members) =

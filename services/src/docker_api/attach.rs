@@ -266,6 +266,8 @@ mod tests {
     fn network(name: &str, is_attachable: bool) -> (String, Arc<Overlay>) {
         let network = Document {
             cuts: Default::default(),
+            rivals: Vec::new(),
+            undone: None,
             name: name.to_owned(),
             id: format!("id-{name}"),
             index: 1,

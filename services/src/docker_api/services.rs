@@ -1,5 +1,6 @@
 //! `/services` and `/tasks`. The room [`writes`](crate::writes) checks and stores specs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gossipd::record::Status;
@@ -11,7 +12,7 @@ use super::refusal::{Refusal, Reply, refuse};
 use crate::cluster::Tables;
 use crate::dns::shared_names;
 use crate::model::attached::SHORT_ID_CHARS;
-use crate::model::document::{Document, Spec as _};
+use crate::model::document::{Document, Spec as _, rival_name};
 use crate::model::json::{path, text};
 use crate::model::network::{HOST_NETWORK, Membership};
 use crate::model::stored;
@@ -61,7 +62,7 @@ impl Api {
         self.writes.manager().await?;
         let filters = request.filters();
         filters.check(&["id", "name", "label", "mode", "runtime"])?;
-        self.deploys.note(request, &self.tables.snapshot());
+        self.deploys.note_list(request);
         let shown = self.shown_state().await;
         let matches = |document: &&Arc<Document>| {
             filters.match_start("id", &document.id)
@@ -83,6 +84,7 @@ impl Api {
     pub(crate) async fn service(&self, reference: &str, request: &Request) -> Reply {
         self.writes.manager().await?;
         let document = self.writes.service(reference)?;
+        self.deploys.note_inspect(document.spec.membership.stack.as_deref(), &document.id);
         let shown = self.shown_state().await;
         Ok(if request.is_set("insertDefaults") {
             shown.service_with_defaults(&document)
@@ -125,24 +127,52 @@ impl Api {
         Some(Login { header: request.login.as_deref()?, blobs: &self.blobs })
     }
 
+    /// A deploy has written the service with this id, so the services that it has written before are no twins of that one.
+    async fn pair_twins(&self, stack: Option<&str>, id: &str, deploy: Option<BTreeSet<String>>) -> Result<(), Refused> {
+        let Some(earlier) = deploy else { return Ok(()) };
+        self.deploys.note_write(stack, id);
+        let mut written = earlier.clone();
+        written.insert(id.to_owned());
+        for other in &earlier {
+            let is_rival = |it: &Arc<Document>| it.rivals.iter().any(|rival| rival == rival_name(id));
+            let waits = |it: &Arc<Document>| it.spec.awaited_twin().is_some();
+            if self.tables.snapshot().services.with_id(other).is_some_and(|it| is_rival(it) || waits(it)) {
+                self.writes.review_twins(other, Some(&written)).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) async fn create_service(&self, request: &Request) -> Reply {
         let mut submitted = self.submitted(request).await;
-        submitted.listed = Membership::parse(&request.body).stack.and_then(|stack| self.deploys.listed(&stack));
+        let stack = Membership::parse(&request.body).stack;
+        let deploy = self.deploys.of(stack.as_deref(), None);
+        submitted.deploy.clone_from(&deploy);
         let created = self.writes.create(submitted, self.login(request)).await;
         let Created { id, warnings } =
             created.map_err(|refused| self.name_started_services(&request.body, refused.into()))?;
+        self.pair_twins(stack.as_deref(), &id, deploy).await?;
         let tables = self.tables.snapshot();
         let of_others = tables.services.with_id(&id).map(|service| warnings_about_others(&tables, service));
         Ok(json!({ "ID": id, "Warnings": Vec::from_iter(of_others.into_iter().flatten().chain(warnings)) }))
     }
 
     pub(crate) async fn update_service(&self, reference: &str, request: &Request) -> Reply {
-        let next = if request.parameter("rollback") == Some("previous") {
+        let is_rollback = request.parameter("rollback") == Some("previous");
+        let present = self.writes.service(reference).ok().filter(|_| !is_rollback);
+        let stack = present.as_ref().and_then(|service| service.spec.membership.stack.as_deref());
+        let deploy = self.deploys.of(stack, present.as_ref().map(|service| service.id.as_str()));
+        let next = if is_rollback {
             Next::Previous { asks_for_address: text(path(&request.body, "EndpointSpec.Mode")) == "vip" }
         } else {
-            Next::Spec(self.submitted(request).await)
+            let mut submitted = self.submitted(request).await;
+            submitted.deploy.clone_from(&deploy);
+            Next::Spec(submitted)
         };
         let mut warnings = self.writes.update(reference, read_index(request), next, self.login(request)).await?;
+        if let Some(service) = &present {
+            self.pair_twins(stack, &service.id, deploy).await?;
+        }
         let with_mounts = self.writes.service(reference).ok().filter(|service| !service.spec.mounts.is_empty());
         warnings.extend(with_mounts.and_then(|service| Listing::new(self.tables.snapshot()).wait_warning(&service)));
         Ok(json!({ "Warnings": warnings }))

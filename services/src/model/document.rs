@@ -2,6 +2,7 @@
 //!
 //! The text is never written back from the view: the fields of later versions would be lost.
 
+use gossipd::record::NodeId;
 use serde_json::Value;
 
 use super::cuts::Cuts;
@@ -61,6 +62,24 @@ pub(crate) struct Document<T = ServiceSpec> {
     pub(crate) is_separated: bool,
     /// Those of this version, if its tasks can complete.
     pub(crate) cuts: Cuts,
+    /// The older services that could be twins of this one, by [`rival_name`].
+    pub(crate) rivals: Vec<String>,
+    pub(crate) undone: Option<Undone>,
+}
+
+/// A write of another manager that the last write of a document had not seen.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Undone {
+    pub(crate) by: NodeId,
+    /// RFC 3339.
+    pub(crate) at: String,
+    /// The paths of the fields that it had changed.
+    pub(crate) fields: Vec<String>,
+}
+
+/// The end of the id of a service. A head has little room.
+pub(crate) fn rival_name(id: &str) -> &str {
+    id.get(id.len().saturating_sub(8)..).unwrap_or(id)
 }
 
 impl Document {

@@ -100,3 +100,17 @@ pub(crate) const fn is_zero(number: &u64) -> bool {
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
+
+/// The paths at which two values differ, such as `Mode.Replicated.Replicas`.
+pub(crate) fn differences(one: &Value, other: &Value) -> Vec<String> {
+    let (Some(first), Some(second)) = (one.as_object(), other.as_object()) else {
+        return Vec::from_iter((one != other).then(String::new));
+    };
+    let below = |name: &String| {
+        let paths = differences(field(one, name), field(other, name));
+        Vec::from_iter(
+            paths.into_iter().map(|rest| if rest.is_empty() { name.clone() } else { format!("{name}.{rest}") }),
+        )
+    };
+    first.keys().chain(second.keys().filter(|name| !first.contains_key(*name))).flat_map(below).collect()
+}

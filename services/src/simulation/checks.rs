@@ -25,7 +25,12 @@ impl World {
     /// The findings about writes that have met, and their remedies.
     pub(super) fn conflicts(&self, machine: usize) -> Vec<(String, String)> {
         let reports = self.machines[machine].gossipd.reports.iter();
-        reports.filter(|(name, _)| Kind::of(name) == Some(Kind::Conflicts)).map(|(_, report)| report.clone()).collect()
+        reports
+            .filter(|(name, _)| Kind::of(name) == Some(Kind::Conflicts))
+            .map(|(_, report)| report.clone())
+            // Of two writes that meet, one is undone.
+            .filter(|(what, _)| !what.contains("was undone"))
+            .collect()
     }
 
     /// Rule 3.

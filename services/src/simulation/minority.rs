@@ -65,3 +65,44 @@ fn cluster_that_has_shrunk_one_machine_at_a_time_takes_writes() {
         first.deploy(&spec("web", 1, 1)).await.unwrap();
     });
 }
+
+#[test]
+fn write_in_the_first_moment_of_a_cut_fails_and_may_be_stored() {
+    tell([3, 3], async |world, first| {
+        first.deploy(&spec("web", 1, 2)).await.unwrap();
+        world.begin(0, Fault::Partition);
+        let message = first.deploy(&spec("web", 2, 2)).await.unwrap_err();
+        assert!(message.contains("may be stored") && message.contains("reaches only 1 of 3 nodes"), "{message}");
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn deploy_that_an_even_split_has_undone_is_a_finding_until_the_next_write() {
+    tell([2, 2], async |world, first| {
+        let second = world.operator(1).unwrap();
+        for (operator, stamp) in [(&first, 1), (&second, 2), (&first, 3), (&second, 4)] {
+            operator.deploy(&spec("web", stamp, 2)).await.unwrap();
+            wait(7).await;
+            assert_eq!(world.finding_with(0, "undone"), None);
+        }
+        world.split(0..1);
+        wait(10).await;
+        second.deploy(&spec("web", 5, 2)).await.unwrap();
+        wait(1).await;
+        for replicas in [3, 4] {
+            first.scale("web", replicas).await.unwrap();
+        }
+        world.heal();
+        wait(10).await;
+        for machine in 0..2 {
+            let (what, remedy) = world.finding_with(machine, "service web was undone").unwrap();
+            assert!(what.contains("TaskTemplate.ContainerSpec.Image") && what.contains("through node1"), "{what}");
+            assert!(remedy.ends_with("docker service update web"), "{remedy}");
+        }
+
+        first.update("web", |_| {}).await.unwrap();
+        wait(7).await;
+        assert_eq!(world.finding_with(1, "undone"), None);
+    });
+}

@@ -72,7 +72,6 @@ fn only_the_same_program_on_the_same_files_is_refused() {
 
             let mut renamed = database("postgres", source);
             change(&mut renamed);
-            first.list_stack(false).await;
             let refusal = first.deploy(&renamed).await.err();
             assert_eq!(refusal.is_some(), is_refused, "{why}: {refusal:?}");
             assert!(refusal.is_none_or(|text| text.contains("--prune") && text.contains("gossipd.allow-twin=true")));
@@ -103,9 +102,83 @@ fn twins_of_one_stack_file_are_created_and_take_updates() {
         first.list_stack(true).await;
         first.deploy(&database("b", "data")).await.unwrap();
 
-        first.list_stack(false).await;
-        first.force("a").await.unwrap();
-        first.force("b").await.unwrap();
-        first.deploy(&database("c", "data")).await.unwrap_err();
+        for (name, replicas) in [("a", 0), ("b", 0), ("a", 1), ("b", 1)] {
+            first.scale(name, replicas).await.unwrap();
+        }
+        let other = world.operator(0).unwrap();
+        other.force("a").await.unwrap();
+        other.force("b").await.unwrap();
+        other.deploy(&database("c", "data")).await.unwrap_err();
+        assert!(world.within(20, |world| world.places("a") == [1] && world.places("b") == [1]).await);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn new_role_of_a_stack_starts_in_whatever_order_the_client_writes() {
+    for order in [["a", "b", "c"], ["a", "c", "b"], ["c", "b", "a"]] {
+        tell([2, 1], async |world, first| {
+            for names in [&["a", "b"][..], &order] {
+                first.list_stack(false).await;
+                for name in names {
+                    first.deploy(&database(name, "data")).await.unwrap();
+                }
+                assert!(world.within(10, |world| names.iter().all(|name| world.places(name) == [1])).await);
+            }
+            for (name, replicas) in [("a", 0), ("c", 0), ("a", 1), ("c", 1)] {
+                first.scale(name, replicas).await.unwrap();
+            }
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_remedy_ends_the_wait_of_a_twin_and_an_update_of_the_other_service_does_not() {
+    for remedy in ["docker service rm db", "stack file that has both", "gossipd.allow-twin=true"] {
+        tell([2, 1], async |world, first| {
+            first.deploy(&database("db", "data")).await.unwrap();
+            world.place("db").await;
+            first.list_stack(false).await;
+            first.deploy(&database("postgres", "data")).await.unwrap();
+            first.inspect("db").await;
+            first.force("db").await.unwrap();
+            wait(20).await;
+            let (_, advice) = world.finding_with(0, "service postgres waits for service db").unwrap();
+            assert!(advice.contains(remedy) && world.places("postgres").is_empty(), "{advice}");
+            assert!(first.ps("postgres").await.concat().starts_with("pending: waits for service db"));
+
+            if remedy.contains(" rm ") {
+                first.remove("db").await.unwrap();
+            } else if remedy.contains("both") {
+                first.list_stack(false).await;
+                for name in ["postgres", "db"] {
+                    first.deploy(&database(name, "data")).await.unwrap();
+                }
+            } else {
+                first.update("postgres", |spec| spec["Labels"]["gossipd.allow-twin"] = "true".into()).await.unwrap();
+            }
+            assert_eq!(world.place("postgres").await, 1);
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn renamed_service_that_rests_cannot_come_back_beside_its_new_name() {
+    tell([2, 1], async |world, first| {
+        first.deploy(&database("db", "data")).await.unwrap();
+        world.place("db").await;
+        first.scale("db", 0).await.unwrap();
+        first.deploy(&database("postgres", "data")).await.unwrap();
+        world.place("postgres").await;
+        assert_eq!(world.places("db"), [0; 0]);
+
+        for (resting, running) in [("db", "postgres"), ("postgres", "db")] {
+            let refusal = first.scale(resting, 1).await.unwrap_err();
+            assert!(refusal.contains(&format!("'docker service rm {running}'")), "{refusal}");
+            first.scale(running, 0).await.unwrap();
+            first.scale(resting, 1).await.unwrap();
+        }
     });
 }

@@ -5,17 +5,21 @@ use std::time::Duration;
 use gossipd::api::Member;
 use gossipd::record::network::{PORTS_MAX, PublishMode};
 use gossipd::record::{NodeId, Status};
+use gossipd_core::reserved::ALLOW_TWIN_LABEL;
 use tokio::time::sleep;
 
 use crate::cluster::daemon::Daemon;
 use crate::cluster::ports::LostPort;
 use crate::cluster::report::Reporter;
 use crate::cluster::{SharedTables, Tables};
-use crate::model::document::Document;
-use crate::model::problem::{Kind, Problem};
+use crate::model::document::{Document, Undone};
+use crate::model::problem::{Kind, Problem, printable};
 
 /// Interval of looking.
 const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Longest list of the fields of a spec.
+const FIELDS_CHARS_MAX: usize = 200;
 
 /// Reports what two looks in a row have found, until the future is dropped: the registers of one write arrive one by one.
 pub(crate) async fn report(daemon: &dyn Daemon, tables: &SharedTables) -> ! {
@@ -37,6 +41,8 @@ pub(crate) fn findings(tables: &Tables) -> Vec<Problem> {
     let files = of_each(tables, |service| of_file(tables, service));
     let agents = of_silent_agents(tables).into_iter().chain(of_full_disks(tables));
     agents
+        .chain(of_each(tables, |service| of_undone(tables, service)))
+        .chain(of_each(tables, of_twin))
         .chain(of_each(tables, of_spec))
         .chain(of_each(tables, of_port_count))
         .chain(ports)
@@ -51,6 +57,32 @@ fn of_each(tables: &Tables, check: impl Fn(&Document) -> Option<Problem>) -> imp
 
 fn of_both(lost: &LostPort, describe: fn(&LostPort) -> Problem) -> Problem {
     describe(lost).of_service(&lost.loser.name).of_service(&lost.winner.name)
+}
+
+fn of_undone(tables: &Tables, service: &Document) -> Option<Problem> {
+    let (name, Undone { by, at, fields }) = (&service.name, service.undone.as_ref()?);
+    let (node, fields) = (tables.host_name(*by), printable(&fields.join(", "), FIELDS_CHARS_MAX));
+    Some(Problem::new(
+        Kind::Conflicts,
+        format!(
+            "a change of service {name} was undone by a manager that had not seen it: {fields}, written through {node} at {at}"
+        ),
+        format!("repeat the change, or deploy its stack again; to keep the present spec: docker service update {name}"),
+    ))
+}
+
+/// Why a service gets no task, and the ways out.
+pub(super) fn of_twin(service: &Document) -> Option<Problem> {
+    let (name, other) = (&service.name, service.spec.awaited_twin()?);
+    Some(Problem::new(
+        Kind::Conflicts,
+        format!(
+            "service {name} waits for service {other}, as it would be a second writer with the same program and files"
+        ),
+        format!(
+            "if you have renamed the service, use 'docker stack deploy --prune', or run 'docker service rm {other}'; if both can share the files, deploy a stack file that has both, or give {name} the label {ALLOW_TWIN_LABEL}=true"
+        ),
+    ))
 }
 
 /// Another version, or another program, has stored a spec that this agent refuses.

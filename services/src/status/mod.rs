@@ -29,6 +29,7 @@ use crate::host::clock::now_unix_ms;
 use crate::model::document::Document;
 use crate::model::equality::replaces_tasks;
 use crate::model::past::Run;
+use crate::model::problem::Problem;
 use crate::model::record::TaskRecord;
 use crate::model::service::Mode;
 use crate::model::task::{State, TaskName};
@@ -113,6 +114,9 @@ impl Listing {
         if let Some(problem) = &document.spec.problem {
             return Some(format!("waits for a valid spec: {problem}"));
         }
+        if let Some(Problem { what, remedy, .. }) = conflicts::of_twin(document) {
+            return Some(format!("{}: {remedy}", what.trim_start_matches(&format!("service {} ", document.name))));
+        }
         let advice = Advice { machines: &self.planner.storage.machines, service: &document.name, slot };
         Some(advice.of_obstacle(&self.data_obstacle(document, slot)?))
     }
@@ -133,6 +137,10 @@ impl Listing {
 
     /// The warning for a new spec with which a slot waits for an operator. The writer that a reader waits for may start in a moment.
     pub(crate) fn wait_warning(&self, document: &Document) -> Option<String> {
+        if document.spec.awaited_twin().is_some() {
+            let wait = self.obstacle(document, 1)?;
+            return Some(format!("unless this deploy also writes the other service, {} {wait}", document.name));
+        }
         let lasts = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Home(wait) if !matches!(wait, Wait::Reader { why: Unread::Unplaced, .. } | Wait::Unsurveyed(_)));
         let (slot, _) =
             obstacles(self.planner.view(), &self.placed(document)).into_iter().find(|(_, obstacle)| lasts(obstacle))?;
@@ -187,7 +195,11 @@ impl Listing {
             return Some(format!("not moved off the drained node, as its {data} is there"));
         }
         let is_excluded = || self.workers.contains(&task.node) && !self.planned(document).eligible.contains(&task.node);
-        let next = if has_folder { "; it moves when a node that meets them has files in that folder that are not from before a move" } else { "" };
+        let next = if has_folder {
+            "; it moves when a node that meets them has files in that folder that are not from before a move"
+        } else {
+            ""
+        };
         (is_pinned && is_excluded())
             .then(|| format!("stays although its node does not meet the constraints, as its {data} is there{next}"))
     }

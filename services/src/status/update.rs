@@ -195,6 +195,8 @@ mod tests {
             rules: 3,
             is_separated: true,
             cuts: Default::default(),
+            rivals: Vec::new(),
+            undone: None,
         }
     }
 

@@ -10,7 +10,7 @@ use gossipd::api::PUBLISH_ADDRESS_LABEL;
 use gossipd::record::network::{PORTS_MAX, Protocol, PublishMode};
 use serde_json::Value;
 
-use super::{Cause, Refused, twins};
+use super::{Cause, Refused};
 use crate::cluster::Tables;
 use crate::cluster::locks::Scope;
 use crate::model::document::{Document, Spec as _};
@@ -33,8 +33,8 @@ pub(crate) struct Submitted {
     pub(super) asks_for_address: bool,
     /// Fields that the client has put into the spec by mistake, and that get no warning.
     pub(crate) parameters: BTreeSet<String>,
-    /// The ids of the services that its stack had when the client began this deploy, if that is known.
-    pub(crate) listed: Option<BTreeSet<String>>,
+    /// See [`Deploy`](super::twins::Deploy).
+    pub(crate) deploy: Option<BTreeSet<String>>,
 }
 
 impl Submitted {
@@ -45,7 +45,7 @@ impl Submitted {
             findings,
             asks_for_address: text(path(body, "EndpointSpec.Mode")) == "vip",
             parameters: BTreeSet::new(),
-            listed: None,
+            deploy: None,
         }
     }
 
@@ -74,7 +74,6 @@ pub(super) fn creation(tables: &Tables, mut submitted: Submitted, id: &str) -> R
     {
         *name = format!("service-{}", id.chars().take(8).collect::<String>()).into();
     }
-    let listed = submitted.listed.take();
     let checked = complete(tables, submitted, None)?;
     let name = &checked.spec.name;
     if tables.services.has_name(name) {
@@ -83,7 +82,6 @@ pub(super) fn creation(tables: &Tables, mut submitted: Submitted, id: &str) -> R
         );
         return Err(Cause::Exists.refuse(message));
     }
-    twins::check(tables, id, &checked, listed.as_ref())?;
     Ok(checked)
 }
 

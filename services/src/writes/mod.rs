@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`checks`] | what a request makes of a spec, and why it is refused (pure) |
 //! | [`attempts`] | whether a write tries a failed update again (pure) |
-//! | [`twins`] | whether a new service would be a second server on the same files (pure) |
+//! | [`twins`] | whether a service would be a second server on the same files (pure) |
 //! | [`minority`] | whether this manager reaches enough nodes to write a service (pure) |
 //! | [`services`] | the writes |
 //! | [`files`] | configs, secrets and logins, with their data |
@@ -20,7 +20,7 @@ pub(crate) mod new_group;
 mod refusal;
 mod repairs;
 pub(crate) mod services;
-mod twins;
+pub(crate) mod twins;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -161,8 +161,7 @@ impl Writes {
 
     /// Waits until the tables show what has become of a write that was sent.
     async fn catch_up_after_write(&self) -> Result<(), Refused> {
-        let Err(Refused { cause, message }) = self.manager().await else { return Ok(()) };
-        Err(cause.refuse(format!("the change may be stored, so check before you repeat it: {message}")))
+        self.manager().await.map(drop).map_err(Refused::after_write)
     }
 
     /// Waits until the tables have all that gossipd knew at a revision: an answer from them would miss a change that was just accepted, or

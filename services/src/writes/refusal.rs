@@ -32,6 +32,13 @@ impl Cause {
     }
 }
 
+impl Refused {
+    /// The same when the write has been sent.
+    pub(super) fn after_write(self) -> Self {
+        self.cause.refuse(format!("the change may be stored, so check before you repeat it: {}", self.message))
+    }
+}
+
 impl std::fmt::Display for Refused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.message)

@@ -1,6 +1,7 @@
 //! What follows after writes have met. One manager makes the objects whole that need no decision:
 //!
 //! * a separated service gets a virtual address again;
+//! * a service no longer waits for a [twin](super::twins) that has gone;
 //! * the removal of a document whose text is [lost](crate::cluster::documents) is completed.
 //!
 //! Each manager deletes the pieces that its own writes have left behind. One manager does so for nodes that are no managers any more.
@@ -13,7 +14,7 @@ use gossipd::client::Standing;
 use gossipd::record::{Role, Status};
 use tokio::time::sleep;
 
-use super::{Refused, Writes};
+use super::{Refused, Writes, twins};
 use crate::cluster::Tables;
 use crate::cluster::documents::{Documents, writer_name};
 use crate::cluster::writer::Writer;
@@ -27,11 +28,12 @@ const PASSES: u32 = 2;
 /// Passes in a row that have to find a piece of another node. Its head arrives within a minute, at the latest by a full-state sync.
 const FOREIGN_PASSES: u32 = 21;
 
-/// The ids of the services without an address, and the names of the documents without a text.
+/// The ids of the services that lack an address or wait in vain, and the names of the documents without a text.
 fn damaged(tables: &Tables) -> BTreeSet<String> {
     let lost =
         tables.services.lost().chain(tables.overlays.lost()).chain(tables.configs.lost()).chain(tables.secrets.lost());
-    tables.services_without_address().map(|service| &service.id).chain(lost).cloned().collect()
+    let waiting = tables.services.all().filter(|service| twins::waits_in_vain(tables, service));
+    tables.services_without_address().chain(waiting).map(|service| &service.id).chain(lost).cloned().collect()
 }
 
 /// The stray pieces that this node deletes, with the number of passes that have to find them.
@@ -97,6 +99,12 @@ impl Writes {
     async fn repair(&self, due: &BTreeSet<String>) -> Result<(), Refused> {
         if self.tables.snapshot().standing() != Standing::Current {
             return Ok(());
+        }
+        for id in due {
+            let service = self.tables.snapshot().services.with_id(id).cloned();
+            if service.is_some_and(|service| twins::waits_in_vain(&self.tables.snapshot(), &service)) {
+                self.review_twins(id, None).await?;
+            }
         }
         let writer = self.writer().await?;
         let tables = self.tables.snapshot();

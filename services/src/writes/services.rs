@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::attempts::{Attempt, is_unproven};
 use super::checks::{self, Checked, Submitted};
 use super::files::Login;
+use super::twins::{self, Deploy};
 use super::{Cause, Refused, Writes, check_index, find, minority};
 use crate::cluster::Tables;
 use crate::cluster::documents::{Change, Previous};
@@ -69,24 +70,32 @@ impl Writes {
         Ok(writer)
     }
 
+    /// Repeats the check of [`Self::service_writer`] after a write. In the first moment of a cut, a manager lists all nodes as ready.
+    fn check_side(&self) -> Result<(), Refused> {
+        minority::check(&self.tables.snapshot()).map_err(Refused::after_write)
+    }
+
     /// The right to change a service, by name or id.
     async fn update_writer(&self, reference: &str) -> Result<Writer<'_>, Refused> {
         let name = self.tables.snapshot().services.name(reference);
         self.service_writer(Scope { service: name.as_deref(), is_independent: false }).await
     }
 
-    pub(crate) async fn create(&self, submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
+    pub(crate) async fn create(&self, mut submitted: Submitted, login: Option<Login<'_>>) -> Result<Created, Refused> {
+        let deploy = submitted.deploy.take();
         let mut scope = submitted.scope();
         scope.is_independent &= login.is_none();
         let writer = self.service_writer(scope).await?;
         let id = Protections::default().mark(&new_id()?);
-        let Checked { content, spec, warnings } = checks::creation(&self.tables.snapshot(), submitted, &id)?;
+        let mut checked = checks::creation(&self.tables.snapshot(), submitted, &id)?;
+        let rivals = twins::judge(&self.tables.snapshot(), &id, &mut checked, deploy.as_ref())?;
+        let Checked { content, spec, warnings } = checked;
         let mut address = self.free_addresses(&id, &spec)?.first().copied();
         let draft = self.tables.snapshot().services.draft(
             &writer,
             (&spec.name, &id),
             (&content, 0),
-            Change::new(now_unix_ms()),
+            Change { rivals: Some(rivals), ..Change::new(now_unix_ms()) },
         )?;
         if let Some(login) = login {
             self.write_login(&writer, &id, login).await?;
@@ -116,6 +125,7 @@ impl Writes {
                 }
             }
         }
+        self.check_side()?;
         Ok(Created { id, warnings })
     }
 
@@ -165,6 +175,24 @@ impl Writes {
         self.write(&writer, (&failed.name, &failed.id), (previous, failed.index), change).await
     }
 
+    /// Judges again whether the service with this id is a twin, and stores the result.
+    pub(crate) async fn review_twins(&self, id: &str, deploy: Deploy<'_>) -> Result<(), Refused> {
+        let writer = self.update_writer(id).await?;
+        let service = self.service(id)?;
+        let mut next = Checked { content: service.content.clone(), spec: service.spec.clone(), warnings: Vec::new() };
+        let rivals = twins::judge(&self.tables.snapshot(), id, &mut next, deploy)?;
+        if rivals == service.rivals && next.content == service.content {
+            return Ok(());
+        }
+        let change = Change {
+            replaces_tasks: false,
+            previous: Previous::Kept,
+            rivals: Some(rivals),
+            ..Change::new(now_unix_ms())
+        };
+        self.write(&writer, (&service.name, id), (&next.content, service.index), change).await
+    }
+
     pub(crate) async fn remove(&self, reference: &str) -> Result<(), Refused> {
         let locked = self.tables.snapshot().services.name(reference);
         let writer = self.service_writer(Scope { service: locked.as_deref(), is_independent: true }).await?;
@@ -180,9 +208,11 @@ impl Writes {
 
         // A further request could delete the pieces of the next service with this name.
         if deletions.len() > REGISTERS_AT_ONCE_MAX {
-            return Ok(writer.delete(deletions).await?);
+            writer.delete(deletions).await?;
+        } else {
+            self.finish(&writer, writer.delete(deletions), |tables| !tables.services.has_name(&name)).await??;
         }
-        Ok(self.finish(&writer, writer.delete(deletions), |tables| !tables.services.has_name(&name)).await??)
+        self.check_side()
     }
 
     async fn replace(
@@ -193,10 +223,12 @@ impl Writes {
         login: Option<Login<'_>>,
     ) -> Result<Vec<String>, Refused> {
         let (tables, is_rollback) = (self.tables.snapshot(), matches!(next, Next::Previous { .. }));
-        let (asks_for_address, Checked { content, spec, mut warnings }) = match next {
-            Next::Spec(submitted) => (submitted.asks_for_address, checks::update(&tables, submitted, document)?),
-            Next::Previous { asks_for_address } => (asks_for_address, checks::rollback(&tables, document)?),
+        let (asks_for_address, deploy, mut checked) = match next {
+            Next::Spec(mut it) => (it.asks_for_address, it.deploy.take(), checks::update(&tables, it, document)?),
+            Next::Previous { asks_for_address } => (asks_for_address, None, checks::rollback(&tables, document)?),
         };
+        let rivals = Some(twins::judge(&tables, &document.id, &mut checked, deploy.as_ref())?);
+        let Checked { content, spec, mut warnings } = checked;
         // "docker service update --force" counts a field up. Each update runs a job again.
         let before = checks::present_form(&tables, document);
         let replaces_tasks = spec.is_job()
@@ -209,7 +241,12 @@ impl Writes {
         // A rollback has to lead to the last good spec. But before a rollback, there was the spec that has failed.
         let keeps_previous =
             !is_rollback && !document.is_rollback && (attempt != Attempt::Unrelated || is_unproven(&tables, document));
-        let previous = if keeps_previous { Previous::Kept } else { Previous::Replaced };
+        let previous = match spec.awaited_twin().or(document.spec.awaited_twin()) {
+            // A slot can go on with the previous spec, which would not wait.
+            Some(_) => Previous::Dropped,
+            None if keeps_previous => Previous::Kept,
+            None => Previous::Replaced,
+        };
         // Programs may rely on the addresses of the tasks, so a service from before there were others keeps them until a client asks.
         let was_separated = tables.is_separated(document);
         let is_wanted =
@@ -228,8 +265,8 @@ impl Writes {
             _ => None,
         };
         let (cut, is_separated) = (cut.filter(|_| !spec.restart.after_success), was_separated || is_wanted);
-        let change =
-            Change { replaces_tasks, is_retry, previous, is_rollback, is_separated, cut, ..Change::new(now_unix_ms()) };
+        let change = Change::new(now_unix_ms());
+        let change = Change { replaces_tasks, is_retry, previous, is_rollback, is_separated, cut, rivals, ..change };
         self.write(writer, (&document.name, &document.id), (&content, document.index), change).await?;
         Ok(warnings)
     }
@@ -245,7 +282,8 @@ impl Writes {
         let documents = self.tables.snapshot().services.only(name);
         let (_, replaced) = content;
         let is_listed = |tables: &Tables| tables.services.with_id(id).is_some_and(|service| service.index != replaced);
-        Ok(self.finish(writer, documents.write(writer, (name, id), content, change), is_listed).await??)
+        self.finish(writer, documents.write(writer, (name, id), content, change), is_listed).await??;
+        self.check_side()
     }
 
     /// Gives a service its virtual address, unless it has one. Also if it does not use any: all agents repair a separated

@@ -335,6 +335,9 @@ impl Sources<'_> {
 
         let mut service =
             tables.planned(document, tables.members.iter().filter(|member| member.status != Status::Left));
+        if document.spec.awaited_twin().is_some() {
+            service.mode = Mode::Replicated(0);
+        }
         service.is_stack_growing =
             document.spec.membership.stack.as_ref().is_some_and(|stack| stacks.growing.contains(stack));
         let is_outdated = |own: &OwnTask| own.record.version < document.version && own.service.id == document.id;
