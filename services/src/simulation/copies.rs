@@ -331,6 +331,7 @@ fn new_stack_whose_services_share_volumes_starts_on_one_node() {
     for (mut stack, turn) in [three, circle].into_iter().flat_map(|stack| (0..3).map(move |turn| (stack, turn))) {
         stack.rotate_left(turn);
         holds(async |world, first, _| {
+            first.list_stack(false).await;
             for (name, volumes) in stack {
                 let labels = ["Labels", "com.docker.stack.namespace"];
                 first.deploy(&with(service(name, 1, volumes), labels, "shop".into())).await.unwrap();

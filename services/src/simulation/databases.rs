@@ -101,7 +101,9 @@ impl Shared {
                 Setting::GlobalReader => {
                     others.push(with_mode(service("agent", 1, &["volume:ro"]), json!({ "Global": {} })))
                 }
-                Setting::SecondWriter => others.push(spec("sharer", 1, 1)),
+                Setting::SecondWriter => {
+                    others.push(with(spec("sharer", 1, 1), ["Labels", "gossipd.allow-twin"], "true".into()))
+                }
                 Setting::BackupJob => {
                     others.push(with_mode(service("backup", 1, &[VOLUME]), json!({ "ReplicatedJob": {} })))
                 }

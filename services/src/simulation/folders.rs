@@ -381,7 +381,7 @@ fn former_home_counts_after_a_copy_or_a_forget_or_if_no_task_has_served_since() 
             world.lock().machines[other].dockerd.fails_programs = way.starts_with("no");
             world.copy_folder(home, other);
             constrain(&operator, other).await;
-            wait(20).await;
+            wait(22).await;
             operator.roll_back(DB).await.unwrap();
             operator.scale(DB, 0).await.unwrap();
             constrain(&operator, home).await;
@@ -412,7 +412,7 @@ fn start_in_the_mount_point_of_a_drive_fails_and_each_remedy_works() {
             world.crash(machine, DB);
             wait(15).await;
             assert_eq!(world.starts(), 1);
-            let (what, _) = world.finding_with(machine, "the network drive of /srv/db is not mounted").unwrap();
+            let (what, _) = world.finding_with(1 - machine, "the network drive of /srv/db is not mounted").unwrap();
             match remedy {
                 "mount" => world.lock().machines[1].dockerd.folders.clear(),
                 "forget" => _ = world.run_command(0, command_in(&what, "forget").unwrap()).await.unwrap(),

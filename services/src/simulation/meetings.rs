@@ -155,7 +155,9 @@ fn task_of_a_node_that_was_just_cut_off_does_not_start_beside_the_task_of_a_serv
                 sleep(Duration::from_millis(partition_ms)).await;
                 world.lock().machines[MACHINES - 1].is_cut_off = false;
             };
-            assert_eq!(tokio::join!(cut, first.deploy(&one), later), ((), Ok(()), Ok(())));
+            let ((), written, cut_off) = tokio::join!(cut, first.deploy(&one), later);
+            assert_eq!(written, Ok(()));
+            assert_eq!(cut_off.is_err_and(|error| error.contains("may be stored")), partition_ms > 5_000);
         };
         MUTANT.set(None);
         holds(story);

@@ -26,6 +26,7 @@ use super::story::wait;
 use super::trial::DRAIN;
 use super::{Shape, Shared, assert_lives, run};
 use crate::model::mutants::{MUTANT, Mutant};
+use crate::model::protocol::Rules;
 use crate::model::service::Mode;
 use crate::model::volumes::folders::Kind;
 use crate::random::numbers;
@@ -224,12 +225,10 @@ impl User {
         let tables = operator.api.tables.snapshot();
         let allows = |machine: &usize| {
             let member = tables.members.get(super::node_id(*machine)).unwrap();
-            tables
-                .services
-                .named(service)
-                .is_some_and(|it| it.spec.placement.allows(member, crate::model::protocol::Rules::LATEST))
+            tables.services.named(service).is_some_and(|it| it.spec.placement.allows(member, Rules::LATEST))
         };
         let allowed = self.world.lock().all().find(allows).unwrap_or(0);
+        let node = format!("node{allowed}");
         if let Some(other) = quoted("docker service rm ") {
             self.note_edit();
             let _ = operator.remove(other).await;
@@ -242,7 +241,12 @@ impl User {
                 self.scale(service, 1).await;
             }
         } else if let Some(line) = command_in(remedy, "move") {
-            let _ = self.world.run_command(self.manager, &line.replace("NODE", &format!("node{allowed}"))).await;
+            let run = async |line: &str| self.world.run_command(self.manager, &line.replace("NODE", &node)).await;
+            // The target has a copy of its own.
+            if run(line).await.is_err_and(|error| error.contains("choose another node")) {
+                self.world.lock().writes().copies.insert(allowed);
+                let _ = run(command_in(remedy, "use").unwrap()).await;
+            }
         } else if what.contains("is not mounted: mount it") {
             self.world.lock().machines.iter_mut().for_each(|machine| machine.dockerd.folders.clear());
         }
