@@ -430,3 +430,20 @@ fn start_in_the_mount_point_of_a_drive_fails_and_each_remedy_works() {
         });
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn services_that_have_shared_a_folder_find_it_under_new_names() {
+    tell([3, 3], async |world, first| {
+        let (home, ..) = world.start_db(&db()).await;
+        first.deploy(&super::copies::on(home, other("sidecar"))).await.unwrap();
+        world.place("sidecar").await;
+        for name in [DB, "sidecar"] {
+            first.remove(name).await.unwrap();
+        }
+        for (name, shares) in [("app", true), ("agent", true), ("third", false)] {
+            first.deploy(&other(name)).await.unwrap();
+            assert_eq!(world.place(name).await == home, shares, "{name}");
+        }
+    });
+}

@@ -36,19 +36,21 @@ impl Machines {
         uses.max_by_key(|found| (found.used.stamp, found.node))
     }
 
-    /// Where the service of a use has served since, unless an operator has given that folder up.
-    pub(crate) fn later_folder(
+    /// Where the service of a use has served since, in that order, except in folders that an operator has given up.
+    pub(crate) fn later_folders(
         &self,
         earlier: &FolderUse,
         path_on: impl Fn(NodeId, &Machine) -> String,
-    ) -> Option<LastUse<'_>> {
+    ) -> Vec<LastUse<'_>> {
         let uses = self.iter().filter(|(_, machine)| !machine.folders.is_empty()).filter_map(|(node, machine)| {
             let (path, folder) = machine.folders.get_key_value(&path_on(node, machine))?;
             let used = folder.used_by(&earlier.service).filter(|used| used.stamp > earlier.stamp)?;
             let counts = used.may_have_served() && folder.is_kept() && !self.is_folder_given_up(node, path);
             counts.then_some(LastUse { node, path, folder, used })
         });
-        uses.max_by_key(|found| (found.used.stamp, found.node))
+        let mut uses = Vec::from_iter(uses);
+        uses.sort_by_key(|found| (found.used.stamp, found.node));
+        uses
     }
 
     /// Whether an operator has given up a folder, and no task has started on it since.

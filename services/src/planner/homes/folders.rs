@@ -104,17 +104,20 @@ impl<'a> Paths<'a> {
         places.take(self.machines.iter().count()).last()
     }
 
-    /// Where the files of a folder have gone: a service that has written here, and not before this service, has served on another machine
-    /// since. None: that has not happened, or a file here has changed since.
+    /// Where the files of a folder have gone: a service that has written here has served on another machine since, and this service had
+    /// ended here by then. None: that has not happened, or a file here has changed since.
     pub(crate) fn moved_to(&self, source: &str, folder: &HostFolder) -> Option<LastUse<'a>> {
         if !self.is_current || !folder.is_kept() || Mutant::FormerHomeCounts.is_active() {
             return None;
         }
-        let own_ms = folder.used_by(&self.spec.name).map_or(0, FolderUse::until_ms);
-        let counts =
-            |used: &&FolderUse| !used.is_changed && (used.service == self.spec.name || used.until_ms() > own_ms);
-        let later = |used| self.machines.later_folder(used, |node, machine| self.path(source, node, machine));
-        folder.uses.iter().filter(counts).filter_map(later).max_by_key(|found| found.used.stamp)
+        let target = |mover: &FolderUse| {
+            let mut later = self.machines.later_folders(mover, |node, machine| self.path(source, node, machine));
+            let moved_ms = later.first()?.used.stamp;
+            let had_ended = |used: &&FolderUse| *used == mover || used.until_ms() < mover.until_ms().max(moved_ms);
+            let last = folder.uses.iter().filter(had_ended).max_by_key(|used| used.until_ms())?;
+            later.pop().filter(|_| !last.is_changed && folder.used_by(&self.spec.name).as_ref().is_none_or(had_ended))
+        };
+        folder.uses.iter().filter_map(target).max_by_key(|found| found.used.stamp)
     }
 
     /// A machine that shows a path to be on a network drive: that of its last use, or else one that meets the constraints.

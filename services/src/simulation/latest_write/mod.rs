@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::promises::Writes;
-use self::promises::{BACKUP, NAMES, Store, version};
+use self::promises::{BACKUP, NAMES, ROLE, Store, version};
 use super::advice::command_in;
 use super::data::Folder;
 use super::folders::PATH;
@@ -31,8 +31,6 @@ use crate::model::service::Mode;
 use crate::model::volumes::folders::Kind;
 use crate::random::numbers;
 
-/// A second program of the image on the same files. Only a variable tells it from the database.
-const ROLE: &str = "queue";
 const ROUND_STEPS: u32 = 4;
 const CALM_MAX: Duration = Duration::from_secs(300);
 /// How long a finding lasts until the operator follows it.
@@ -88,18 +86,21 @@ impl User {
 
     /// The user wants another task, or none, so the memory of the present task may go.
     fn release_memory(&self) {
-        self.world.lock().writes().released.fill(Some(Instant::now() + Duration::from_secs(3_600)));
+        self.world.lock().writes().released.fill(Some(Writes::until_calm()));
     }
 
     /// `docker stack deploy`. The client sends the services in any order, and ends at the first error.
     async fn deploy(&mut self, file: StackFile, prunes: bool) -> bool {
         self.world.lock().note(&format!("deploy {file:?}, prune {prunes}"));
         self.files.push(file);
-        self.world.lock().writes().has_shared |= file.has_role;
         self.note_edit();
         let Some(operator) = self.world.operator(self.manager) else { return false };
         let mut services = file.services(self.store);
         let present = Vec::from_iter(operator.api.tables.snapshot().services.all().map(|service| service.name.clone()));
+        let has_other = present.iter().any(|name| NAMES.contains(&name.as_str()) && name != NAMES[file.name]);
+        let is_role_new = file.has_role && self.world.places(ROLE).is_empty();
+        self.world.lock().writes().has_shared |= file.has_role || has_other && !prunes;
+        self.world.lock().writes().is_role_new |= is_role_new;
         for name in present.iter().filter(|name| prunes && services.iter().all(|spec| spec["Name"] != **name)) {
             if operator.remove(name).await.is_err() {
                 return false;
@@ -247,6 +248,8 @@ impl User {
                 self.world.lock().writes().copies.insert(allowed);
                 let _ = run(command_in(remedy, "use").unwrap()).await;
             }
+        } else if remedy.contains("meet them") {
+            let _ = operator.update(service, |spec| spec["TaskTemplate"]["Placement"] = json!({})).await;
         } else if what.contains("is not mounted: mount it") {
             self.world.lock().machines.iter_mut().for_each(|machine| machine.dockerd.folders.clear());
         }
@@ -293,13 +296,15 @@ impl User {
             let lacking = self.lacking();
             good_looks = if lacking.is_none() { good_looks + 1 } else { 0 };
             if let Some(name) = lacking.filter(|_| Instant::now() > end) {
-                self.world.lock().report(format!("no remedy: {name} does not run as it should: {finding:?}"));
+                let tasks = self.world.operator(self.manager).unwrap().ps(&name).await;
+                self.world.lock().report(format!("no remedy: {name} has {tasks:?}, and status has {reports:?}"));
             }
         }
         let mut world = self.world.lock();
         world.note("calm");
         world.writes().released.fill(None);
         world.writes().unfenced.clear();
+        world.writes().is_role_new = false;
     }
 }
 
@@ -308,7 +313,7 @@ impl Shared {
     fn unmount(&self, machine: usize) {
         self.lock().note(&format!("node{machine} lacks its drive"));
         let bare = Folder { kind: Kind::Local, is_mounted: true, ..Folder::default() };
-        self.lock().machines[machine].dockerd.folders.insert(PATH.to_owned(), bare);
+        self.lock().machines[machine].dockerd.folders.entry(PATH.to_owned()).or_insert(bare);
     }
 }
 
@@ -354,7 +359,7 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
                 std::mem::take(&mut faults).join_all().await;
                 user.calm().await;
             }
-            if world.lock().broken.is_some() {
+            if world.lock().writes().has_forked || world.lock().broken.is_some() {
                 return;
             }
         }

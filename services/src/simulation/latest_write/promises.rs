@@ -14,6 +14,8 @@ use crate::simulation::{Machine, World};
 
 /// The names that the database has in stack files.
 pub(super) const NAMES: [&str; 3] = ["db", "postgres", "main"];
+/// A second program of the image on the same files. Only a variable tells it from the database.
+pub(super) const ROLE: &str = "queue";
 pub(super) const BACKUP: &str = "backup";
 /// How long a singleton keeps its slot on a node without an agent.
 const AGENT_LIMIT: Duration = Duration::from_secs(300);
@@ -40,7 +42,11 @@ pub(in crate::simulation) struct Writes {
     on_drive: BTreeMap<String, bool>,
     /// The services that have confirmed a write.
     pub(super) served: BTreeSet<String>,
-    /// A stack file has had a second writer.
+    /// A database has started on older files, as it may. No single write is the latest one any more.
+    pub(super) has_forked: bool,
+    /// The role is new, so no agent can tell it from a renamed database.
+    pub(super) is_role_new: bool,
+    /// A stack file has had a second writer, or two databases have existed.
     pub(super) has_shared: bool,
     /// The machine of the latest write.
     holder: Option<usize>,
@@ -82,6 +88,8 @@ impl Writes {
             drive: BTreeSet::new(),
             on_drive: BTreeMap::new(),
             served: BTreeSet::new(),
+            has_forked: false,
+            is_role_new: false,
             has_shared: false,
             holder: None,
             copies: BTreeSet::new(),
@@ -93,6 +101,11 @@ impl Writes {
             unfenced: BTreeSet::new(),
             could_replace: vec![vec![None; machines]; machines],
         }
+    }
+
+    /// For [`Self::released`].
+    pub(super) fn until_calm() -> Instant {
+        Instant::now() + Duration::from_secs(3_600)
     }
 
     /// The files that a container finds. `on_drive`: the drive was mounted at its start.
@@ -154,7 +167,7 @@ impl World {
                 writes.could_replace[one][lost] = Some(now);
             }
             if self.machines[one].gossipd.is_drained() {
-                writes.released[one] = Some(now);
+                writes.released[one] = writes.released[one].max(Some(now));
             }
         }
 
@@ -200,6 +213,7 @@ impl World {
             let may_replace =
                 |lost: &usize| is_recent(writes.could_replace[machine][*lost]) || is_recent(writes.released[*lost]);
             if writes.originals.values().any(may_replace) {
+                writes.originals.values().for_each(|lost| writes.released[*lost] = Some(Writes::until_calm()));
                 writes.originals.insert(id, machine);
             }
         } else if is_database(spec) || spec.name == BACKUP {
@@ -220,7 +234,7 @@ impl World {
         }
 
         let (found, latest) = (version(writes.files(&mut self.machines[machine], on_drive)), writes.latest);
-        if found == latest {
+        if found == latest || writes.has_forked {
             return;
         }
         let is_first = !writes.served.contains(&spec.name);
@@ -229,14 +243,13 @@ impl World {
         let is_chosen = is_first && may_choose && spec.placement.has_constraints();
         let is_unseen = writes.served.is_empty() && writes.store != Store::Volume;
         let is_unknown = is_unseen && (writes.was_silent || spec.placement.has_constraints());
-        let is_ambiguous = writes.copies.contains(&machine) || is_first && !writes.copies.is_empty();
+        let has_rival = writes.is_role_new && writes.store == Store::Folder && is_database(spec);
+        let is_ambiguous = writes.copies.contains(&machine) || is_first && (!writes.copies.is_empty() || has_rival);
         if !(is_chosen || is_unknown || is_ambiguous) {
             self.report(format!("older files: {task} starts on node{machine} with write {found} of {latest}"));
         } else if is_database(spec) {
             self.note(&format!("{task} goes on with write {found} of {latest}"));
-            // Each other folder is a copy now, and no task of this life has the latest write.
-            writes.copies.extend(self.all().filter(|other| *other != machine));
-            writes.write(&mut self.machines[machine], on_drive);
+            writes.has_forked = true;
         }
     }
 }

@@ -87,14 +87,17 @@ impl<'a> Paths<'a> {
         all: &[Candidate<'a>],
         around: &dyn Surroundings,
     ) -> (Option<Candidate<'a>>, Vec<Candidate<'a>>) {
-        // The folder of a running writer is its own, unless the service that has ended has shared it.
-        let is_open = |Candidate { node, path, folder }: &&Candidate<'_>| {
+        // A folder has room for as many services as have shared it last. So the folder of a running writer is its own.
+        let room = |Candidate { node, path, folder }: &Candidate<'_>| {
             let (running, ended): (Vec<&FolderUse>, Vec<_>) =
                 folder.uses.iter().partition(|used| around.wants(&used.service, path));
-            let has_shared = |left: &&FolderUse| running.iter().all(|used| used.stamp < left.until_ms());
-            ended.iter().any(has_shared) || folder.uses.is_empty() && !around.is_written(*node, path)
+            let Some(last) = ended.iter().max_by_key(|used| used.stamp) else {
+                return usize::from(running.is_empty() && !around.is_written(*node, path));
+            };
+            let heirs = running.iter().filter(|used| used.stamp >= last.until_ms()).count();
+            ended.iter().filter(|used| used.until_ms() > last.stamp || *used == last).count().saturating_sub(heirs)
         };
-        let open = Vec::from_iter(all.iter().filter(is_open).copied());
+        let open = Vec::from_iter(all.iter().flat_map(|it| std::iter::repeat_n(*it, room(it))));
         let clear = Vec::from_iter(open.iter().filter(|it| it.folder.is_kept() || open.len() == 1).copied());
         // Two new services with one path must not both take the same files.
         let nodes = Vec::from_iter(clear.iter().map(|it| it.node));
