@@ -282,21 +282,24 @@ impl User {
         let mut good_looks = 0;
         while good_looks < 5 && self.world.lock().broken.is_none() {
             wait(2).await;
-            let reports =
-                self.world.lock().machines.iter().map(|machine| machine.gossipd.reports.clone()).collect::<Vec<_>>();
+            let reports = self.world.lock().machines[self.manager].gossipd.reports.clone();
             let waits = |(what, _): &&(String, String)| what.contains(" waits") && !what.contains("its writer");
-            let of_drive = reports.iter().flat_map(|all| all.values()).find(|(what, _)| what.contains("network drive"));
-            let finding = reports[self.manager].values().find(waits).or(of_drive).cloned();
+            let lacking = self.lacking();
+            // `gossipctl status` has these words for a service that is down.
+            let mut tasks = Vec::new();
+            if let Some(name) = &lacking {
+                tasks = self.world.operator(self.manager).unwrap().ps(name).await;
+            }
+            let of_drive = tasks.iter().find(|task| task.starts_with("pending") && task.contains("network drive"));
+            let finding = reports.values().find(waits).cloned().or(of_drive.map(|task| (task.clone(), String::new())));
             if finding != seen.0 {
                 seen = (finding.clone(), Instant::now());
             } else if let Some(finding) = finding.as_ref().filter(|_| seen.1.elapsed() >= PATIENCE) {
                 self.follow(finding).await;
                 seen.1 = Instant::now();
             }
-            let lacking = self.lacking();
             good_looks = if lacking.is_none() { good_looks + 1 } else { 0 };
             if let Some(name) = lacking.filter(|_| Instant::now() > end) {
-                let tasks = self.world.operator(self.manager).unwrap().ps(&name).await;
                 self.world.lock().report(format!("no remedy: {name} has {tasks:?}, and status has {reports:?}"));
             }
         }
@@ -317,11 +320,15 @@ impl Shared {
     }
 }
 
+fn store_of(seed: u64) -> Store {
+    [Store::Folder, Store::Memory, Store::Volume, Store::Folder, Store::Drive][(seed % 5) as usize]
+}
+
 fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
     let mut random = numbers(!seed);
     let machines = 2 + random(4);
     let shape = Shape { machines: machines as usize, managers: 1 + random(machines) as usize };
-    let store = [Store::Folder, Store::Memory, Store::Volume, Store::Folder, Store::Drive][(seed % 5) as usize];
+    let store = store_of(seed);
     run(seed, shape, async |world| {
         world.choose_profile(seed);
         world.lock().note(&format!("{store:?} {shape:?}"));
@@ -369,24 +376,24 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
 #[test]
 #[ignore = "long"]
 fn single_replica_keeps_its_latest_write() {
-    assert_lives((0..100, 12), live);
+    assert_lives((0..200, 12), live);
 }
 
 /// Each of these faults was in gossipd 0.11.0.
 #[test]
 #[ignore = "long"]
 fn lives_find_the_former_ways_to_lose_a_write() {
-    let first = std::env::var("GOSSIPD_LIVES").map_or(0, |first| first.parse().unwrap());
-    for (mutant, rule) in [
-        (Mutant::AnySubstituteStays, "lost memory"),
-        (Mutant::ReplacesWithoutAgent, "lost memory"),
-        (Mutant::FirstStartAnywhere, "older files"),
-        (Mutant::FormerHomeCounts, "older files"),
-        (Mutant::StartsInMountPoint, "older files"),
-        (Mutant::TwinsOnlyWhileRunning, "two writers"),
+    for (mutant, store, rule) in [
+        (Mutant::AnySubstituteStays, Store::Memory, "lost memory"),
+        (Mutant::ReplacesWithoutAgent, Store::Memory, "lost memory"),
+        (Mutant::FirstStartAnywhere, Store::Folder, "older files"),
+        (Mutant::FormerHomeCounts, Store::Folder, "older files"),
+        (Mutant::StartsInMountPoint, Store::Drive, "older files"),
+        (Mutant::TwinsOnlyWhileRunning, Store::Volume, "two writers"),
     ] {
         MUTANT.set(Some(mutant));
-        let found = (first..first + 500).find(|seed| live(*seed, 12).1.is_some_and(|broken| broken.starts_with(rule)));
+        let mut seeds = (0..500).filter(|seed| store_of(*seed) == store);
+        let found = seeds.find(|seed| live(*seed, 12).1.is_some_and(|broken| broken.starts_with(rule)));
         println!("{mutant:?}: seed {found:?}");
         assert!(found.is_some(), "no life finds the mutant {mutant:?}");
     }
