@@ -1,8 +1,11 @@
-//! A tag such as `primary` loses its endpoint, while its service keeps others.
+//! Tags such as `primary`: commands select them, and one loses its endpoint while its service keeps others.
+
+use std::fs;
 
 use gossipd::api::{RegisteredState, ServiceCause};
 
-use crate::harness::{Node, disable, start_cluster_on_fixed_ports, wait_for};
+use crate::deploys::fails;
+use crate::harness::{Node, Running, disable, start_cluster_on_fixed_ports, wait_for, wait_for_output};
 use crate::lost_services::report;
 use crate::web::WebServer;
 
@@ -84,4 +87,76 @@ fn tag_that_is_drained_disabled_or_removed_is_not_down_beside_a_failing_standby(
     wait_for_primary(&nodes[0], Some(RegisteredState::Disabled));
     assert_eq!(nodes[1].ctl(&["endpoint", "rm", "primary"]).code, 0);
     wait_for_primary(&nodes[0], None);
+}
+
+/// The nodes in what each reading command prints for a name.
+fn readers(nodes: &[Node], name: &str) -> Vec<String> {
+    let render = |template| ["render", "--template", template, "--service", name, "--output", "-", "--once"];
+    let mut texts = vec![
+        nodes[0].ctl(&["endpoint", "ls", "--usable", "--near", "--service", name]).stdout,
+        nodes[0].ctl(&render("haproxy")).stdout,
+        nodes[0].get(&format!("/v1/discovery/prometheus?usable=true&service={name}")).json().to_string(),
+    ];
+    let has = |text: &str, node: &Node| ["/", ":"].iter().any(|end| text.contains(&format!("{}{end}", node.ip)));
+    // These also have endpoints that fail.
+    texts.extend([nodes[0].ctl(&["endpoint", "inspect", name]).stdout, nodes[0].ctl(&render("prometheus")).stdout]);
+    let names =
+        |text: &String| nodes.iter().zip("abc".chars()).filter(|(node, _)| has(text, node)).map(|it| it.1).collect();
+    texts.iter().map(names).collect()
+}
+
+#[test]
+fn commands_that_read_select_a_tag_unless_a_service_has_that_name() {
+    let (nodes, _servers) = database();
+    nodes[0].ctl(&["endpoint", "add", "pg", "--port", "80", "--tag", "replica"]).ok();
+    let expect = |name: &str, expected: [&str; 5]| {
+        wait_for(name, || {
+            Some(readers(&nodes, name))
+                .filter(|found| *found != expected)
+                .map_or(Ok(()), |found| Err(format!("{found:?}")))
+        });
+    };
+    expect("replica.pg", ["abc"; 5]);
+    expect("primary.pg", ["b", "b", "b", "bc", "bc"]);
+    expect("other.pg", [""; 5]);
+    let listed = nodes[0].ctl(&["endpoint", "ls", "-q", "--service", "primary.pg,pg,replica.pg"]).ok();
+    assert_eq!(listed, nodes[0].ctl(&["endpoint", "ls", "-q", "--service", "pg"]).ok());
+    let history = wait_for_output(
+        &nodes[0],
+        &["history", "--service", "primary.pg", "--format", "ndjson"],
+        "endpoint primary, b",
+    );
+    assert!(!history.contains("endpoint replica"), "{history}");
+
+    for change in ["rm", "disable"] {
+        assert_ne!(nodes[1].ctl(&["endpoint", change, "--service", "primary.pg"]).code, 0, "{change}");
+    }
+    expect("primary.pg", ["b", "b", "b", "bc", "bc"]);
+    nodes[0].ctl(&["endpoint", "add", "primary.pg", "--port", "81"]).ok();
+    expect("primary.pg", ["a"; 5]);
+}
+
+#[test]
+fn disable_waits_for_a_render_of_a_tag_and_enable_is_not_held_back_by_its_interval() {
+    let (nodes, _servers) = database();
+    let dir = nodes[0].dir();
+    let mut render =
+        nodes[0].ctl_command(&["render", "--template", "nginx", "--service", "replica.pg", "--output", "out"]);
+    render.args(["--exec", "test ! -e broken && cp out loaded", "--exec-interval", "1h"]);
+    let _render = Running::start(render.current_dir(dir));
+    let is_loaded = || fs::read_to_string(dir.join("loaded")).is_ok_and(|text| text.contains("# c\n"));
+    wait_for("the first reload", || if is_loaded() { Ok(()) } else { Err(String::new()) });
+
+    for _ in 0..2 {
+        nodes[2].ctl(&["endpoint", "disable", "--service", "pg"]).ok();
+        assert!(!is_loaded());
+        nodes[2].ctl(&["endpoint", "enable", "--service", "pg"]).ok();
+        assert!(is_loaded());
+    }
+    fs::write(dir.join("broken"), "").unwrap();
+    fails(
+        &nodes[2],
+        &["endpoint", "disable", "--service", "pg", "--timeout", "3s"],
+        &["have not confirmed it yet: a "],
+    );
 }

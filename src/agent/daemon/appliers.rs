@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use gossipd_client::api::{Problem, ProblemKind};
 use gossipd_core::node::{APPLIED_REPORT_TTL, Command, ServiceTag};
+use gossipd_core::traffic::Wanted;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -85,13 +86,15 @@ impl Reports {
     }
 }
 
-/// The services of a report: names with commas between them, or `*`.
+/// The services of a report: names with commas between them, or `*`. A program that follows `TAG.SERVICE` holds up all changes of
+/// that service, as a question names no tag.
 fn tags(services: &str) -> Vec<ServiceTag> {
     let names = services.split(',').filter(|name| !name.is_empty());
     if services == "*" || names.clone().count() > SERVICES_MAX {
         return vec![ServiceTag::ALL];
     }
-    names.map(ServiceTag::of).collect()
+    let tagged = names.clone().filter_map(Wanted::as_tag).map(|wanted| wanted.service);
+    names.chain(tagged).map(ServiceTag::of).collect()
 }
 
 fn check_name(name: &str) -> Result<(), Problem> {

@@ -1,6 +1,7 @@
 //! Lists endpoints, and decides which of them are usable: those that can take traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
 use gossipd_core::record::{NodeId, RecordError};
 use gossipd_core::reserved::is_bookkeeping;
-use gossipd_core::traffic::Offer;
+use gossipd_core::traffic::{Offer, Wanted, has_tag};
 
 use super::references::{find_network, not_attached};
 use crate::agent::convert::streamed_member;
@@ -22,7 +23,7 @@ use crate::agent::mutex::lock;
 pub(crate) struct Selection {
     /// Networks by id or name.
     pub networks: Vec<String>,
-    /// Services by id or name.
+    /// Services by id or name, or as `TAG.SERVICE`.
     pub services: Vec<String>,
     /// Nodes by host name, by the first characters of their id, or as `self`.
     pub nodes: Vec<String>,
@@ -143,17 +144,19 @@ fn offered(
     by_service.into_values().map(|matching| Offer::best(matching, |offered| offered.offer)).collect()
 }
 
-/// The endpoints of these services, or of all services if none is named.
+/// The endpoints of these services, or of all services if none is named. With a tag, only the endpoints that have it.
 fn of_services<'a>(
     node: &'a Node,
     directory: &Directory,
     services: &'a [String],
+    tag: Option<&'a str>,
 ) -> impl Iterator<Item = (EndpointName, Endpoint)> + use<'a> {
     let tables = node.endpoints();
     let all = tables.networks().filter(|_| services.is_empty()).flat_map(|network| tables.endpoints(network));
     let all = all.filter_map(|(name, body)| Some((name, body.endpoint().ok()?)));
     let named: BTreeSet<_> = services.iter().flat_map(|service| directory.endpoints.at(service)).collect();
     let named = named.into_iter().filter_map(|name| Some((name, tables.endpoint(name)?)));
+    let named = named.filter(move |(_, endpoint)| tag.is_none_or(|tag| has_tag(&endpoint.labels, tag)));
     all.chain(named.filter(|(_, endpoint)| {
         endpoint
             .service
@@ -163,9 +166,15 @@ fn of_services<'a>(
 }
 
 /// Those of the usable endpoints of these services that take the traffic of this node.
-fn near(node: &Node, directory: &Directory, selection: &Selection, services: &[String]) -> BTreeSet<EndpointName> {
+fn near(
+    node: &Node,
+    directory: &Directory,
+    selection: &Selection,
+    services: &[String],
+    tag: Option<&str>,
+) -> BTreeSet<EndpointName> {
     let me = node.identity().id;
-    let by_service = offered(node, selection, of_services(node, directory, services));
+    let by_service = offered(node, selection, of_services(node, directory, services, tag));
     let owners: BTreeSet<_> = by_service.iter().flatten().map(|offered| offered.name.owner).chain([me]).collect();
     let members: Vec<_> = owners.into_iter().filter_map(|id| Some(streamed_member(node.member(id)?, me))).collect();
     let nearness = nearness(members.iter());
@@ -179,16 +188,56 @@ fn near(node: &Node, directory: &Directory, selection: &Selection, services: &[S
 
 /// These services, and the names of those that are given by id. Endpoints with one name compete for the traffic, whatever their ids.
 fn with_names(node: &Node, directory: &Directory, services: &[String]) -> Vec<String> {
-    let found = of_services(node, directory, services).take_while(|_| !services.is_empty());
+    let found = of_services(node, directory, services, None).take_while(|_| !services.is_empty());
     let names: BTreeSet<_> = found.filter_map(|(_, endpoint)| Some(endpoint.service?.name)).collect();
     services.iter().cloned().chain(names).collect()
 }
 
+/// The services that these names mean, by the tag that is wanted of them.
+fn by_tag<'a>(node: &Node, directory: &Directory, names: &'a [String]) -> BTreeMap<Option<&'a str>, Vec<String>> {
+    let mut by_tag: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for name in names {
+        let exists = |_: &str| of_services(node, directory, slice::from_ref(name), None).next().is_some();
+        let Wanted { service, tag } = Wanted::of(name, exists);
+        by_tag.entry(tag).or_default().push(service.to_owned());
+    }
+    if names.is_empty() {
+        by_tag.insert(None, Vec::new());
+    }
+    by_tag
+}
+
 fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instant) -> Result<Listing, Problem> {
-    let Selection { networks, services, nodes, states, ports, usable, near: is_near, last_resort: _, bookkeeping } =
+    let mut endpoints = Vec::new();
+    let mut read = selection.services.clone();
+    // Each tag has its own nearest endpoints, and its own last resort.
+    for (tag, services) in by_tag(node, directory, &selection.services) {
+        let rivals = if selection.near { with_names(node, directory, &services) } else { services.clone() };
+        let near = selection.near.then(|| near(node, directory, selection, &rivals, tag));
+        endpoints.extend(matching(node, directory, selection, (&services, tag), near.as_ref())?);
+        read.extend(rivals);
+    }
+
+    endpoints.sort_by_cached_key(|ListedEndpoint { name, endpoint, .. }| {
+        let service = endpoint.service.as_ref().map(|service| service.name.clone());
+        (name.network, service, endpoint.task.clone(), name.owner, name.id)
+    });
+    endpoints.dedup_by_key(|listed| listed.name);
+    let watched = (!read.is_empty()).then(|| read.iter().map(String::as_str).collect::<Watched>());
+    let stamp = watched.map(|watched| (directory.stamp(&watched), watched));
+    Ok(Listing { revision: node.revision(), isolated_ms: isolated_ms(node, now), endpoints, stamp })
+}
+
+/// The endpoints of these services and this tag that pass the other filters of the selection.
+fn matching(
+    node: &Node,
+    directory: &Directory,
+    selection: &Selection,
+    (services, tag): (&[String], Option<&str>),
+    near: Option<&BTreeSet<EndpointName>>,
+) -> Result<Vec<ListedEndpoint>, Problem> {
+    let Selection { networks, services: _, nodes, states, ports, usable, near: _, last_resort: _, bookkeeping } =
         selection;
-    let read = if *is_near { with_names(node, directory, services) } else { services.clone() };
-    let near = is_near.then(|| near(node, directory, selection, &read));
     let (me, tables) = (node.identity().id, node.endpoints());
     let members = if nodes.is_empty() { Vec::new() } else { node.members() };
     let owners = nodes.iter().map(|reference| owners(me, &members, reference)).collect::<Result<Vec<_>, _>>()?;
@@ -207,26 +256,18 @@ fn select(node: &Node, directory: &Directory, selection: &Selection, now: Instan
         let own = owners.iter().flat_map(|owner| tables.endpoints_of(*owner));
         Box::new(own.filter_map(|(name, body)| Some((name, body.endpoint().ok()?))))
     } else {
-        Box::new(of_services(node, directory, services))
+        Box::new(of_services(node, directory, services, tag))
     };
     let matching = found
         .filter(|(_, endpoint)| *bookkeeping || !is_bookkeeping(endpoint))
         .filter(|(name, _)| wanted.is_empty() || wanted.contains(&name.network))
         .filter(|(name, _)| nodes.is_empty() || owners.contains(&name.owner))
-        .filter(|(name, _)| near.as_ref().is_none_or(|near| near.contains(name)))
+        .filter(|(name, _)| near.is_none_or(|near| near.contains(name)))
         .filter(|(_, endpoint)| states.is_empty() || states.contains(&endpoint.state))
         .filter(|(_, endpoint)| ports.is_empty() || has_port(endpoint));
-    let mut endpoints: Vec<_> = if *usable {
-        let offered = offered(node, selection, matching).into_iter().flatten();
-        offered.map(|offered| listed((offered.name, offered.endpoint))).collect()
-    } else {
-        matching.map(listed).collect()
-    };
-    endpoints.sort_by_cached_key(|ListedEndpoint { name, endpoint, .. }| {
-        let service = endpoint.service.as_ref().map(|service| service.name.clone());
-        (name.network, service, endpoint.task.clone(), name.owner, name.id)
-    });
-    let watched = (!services.is_empty()).then(|| read.iter().map(String::as_str).collect::<Watched>());
-    let stamp = watched.map(|watched| (directory.stamp(&watched), watched));
-    Ok(Listing { revision: node.revision(), isolated_ms: isolated_ms(node, now), endpoints, stamp })
+    if !*usable {
+        return Ok(matching.map(listed).collect());
+    }
+    let offered = offered(node, selection, matching).into_iter().flatten();
+    Ok(offered.map(|offered| listed((offered.name, offered.endpoint))).collect())
 }

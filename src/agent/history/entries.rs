@@ -1,11 +1,11 @@
 //! Objects and changes of the event stream as entries of the history. Pure.
 //!
-//! Only this file reads the objects. It takes no value of a register, and of an endpoint's labels only the reason of a failed check.
+//! Only this file reads the objects. It takes no value of a register, and of an endpoint's labels only its tags and the reason of a failed check.
 
 use std::collections::BTreeMap;
 
 use gossipd_client::api::watch::{Cause, Change, Object, Values};
-use gossipd_client::api::{CHECK_FAILURE_LABEL, Endpoint, Finding, HistoryEntry as Entry, Member, SpecEntry};
+use gossipd_client::api::{CHECK_FAILURE_LABEL, Endpoint, Finding, HistoryEntry as Entry, Member, SpecEntry, tags};
 use gossipd_core::record::network::EndpointState;
 use gossipd_core::record::{NodeId, Status};
 
@@ -52,6 +52,7 @@ pub(crate) fn ended(last: Entry, time: &str) -> Entry {
     let mut end = entry(&last.kind, last.id, last.what, if is_service { NO_ENDPOINT } else { Entry::GONE });
     (end.trouble, end.node, end.services, end.time) = (is_service, last.node, last.services, time.to_owned());
     end.name = last.name;
+    end.tags = last.tags;
     end
 }
 
@@ -284,6 +285,7 @@ impl Cluster {
         let mut endpoint = entry("endpoint", id, format!("endpoint {name}, {node}"), of.state.word());
         (endpoint.node, endpoint.services) = (Some(node), Vec::from_iter(service));
         endpoint.name = Some(name);
+        endpoint.tags = tags(&of.labels).map(str::to_owned).collect();
         endpoint.trouble = of.state == EndpointState::Unhealthy;
         endpoint.why = of.labels.get(CHECK_FAILURE_LABEL).and_then(|why| short(why));
         endpoint

@@ -6,6 +6,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
 use gossipd_client::api::HistoryQuery;
+use gossipd_core::traffic::Wanted;
 use serde::Deserialize;
 
 use super::entries::FORMAT;
@@ -26,9 +27,17 @@ struct Head<'a> {
     node: Cow<'a, str>,
     #[serde(default)]
     services: Vec<String>,
+    #[serde(default)]
+    tags: Vec<String>,
 }
 
 impl Head<'_> {
+    /// Only entries about endpoints have tags. The others concern each tag of their services.
+    fn concerns(&self, Wanted { service, tag }: Wanted<'_>) -> bool {
+        let has_tag = |tag| self.kind != "endpoint" || self.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
+        self.services.iter().any(|own| own == service) && tag.is_none_or(has_tag)
+    }
+
     /// The id of the node that the object belongs to. `entries` makes it a part of the object's id.
     fn node_id(&self) -> Option<&str> {
         self.id.split('/').nth(usize::from(self.kind == "endpoint")).filter(|_| !self.node.is_empty())
@@ -70,8 +79,9 @@ pub(crate) fn select(text: &[u8], query: &HistoryQuery) -> String {
     let text = decoded(text);
     let mut lines: Vec<_> = parsed(&text).collect();
     if let Some(service) = &query.service {
+        let wanted = Wanted::of(service, |_| lines.iter().any(|(head, _)| head.services.contains(service)));
         // A node that has had the service: its return counts, too.
-        let named = lines.iter().filter(|(head, _)| head.services.contains(service));
+        let named = lines.iter().filter(|(head, _)| head.concerns(wanted));
         let concerned: BTreeSet<_> = named.map(|(head, _)| head.id.clone()).collect();
         lines.retain(|(head, _)| matches!(head.kind, "gap" | "note") || concerned.contains(&head.id));
     }

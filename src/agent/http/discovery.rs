@@ -14,7 +14,7 @@ use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::spec::{SpecEntry, SpecValue};
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{SERVICES, TASK_LABEL, exported_labels};
-use gossipd_core::traffic::{Scraped, own_first, scrape_targets};
+use gossipd_core::traffic::{Scraped, Wanted, own_first, scrape_targets};
 
 use super::extract::{App, Json, Params, parse_list};
 use super::members::is_gone;
@@ -50,7 +50,7 @@ pub(super) async fn prometheus(
     }
     let services: Vec<String> = parse_list("service", service.as_ref())?;
     let mut notice = HeaderMap::new();
-    let all = Selection { services, ..Selection::default() };
+    let all = Selection { services: services.clone(), ..Selection::default() };
     let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, member)).collect();
     let listed = listing::list(&membership, all.clone()).await?.endpoints;
     if listed.is_empty() {
@@ -58,7 +58,7 @@ pub(super) async fn prometheus(
     }
     if usable {
         let offered = listing::list(&membership, Selection { usable: true, last_resort: true, ..all }).await?.endpoints;
-        return Ok((notice, Json(of_endpoints(&offered, &owners, port))));
+        return Ok((notice, Json(of_endpoints(&offered, &services, &owners, port))));
     }
 
     let listed = without_removed_services(&membership, listed).await?;
@@ -96,9 +96,10 @@ async fn without_removed_services(
     Ok(listed)
 }
 
-/// The targets of the endpoints, in their order.
+/// The targets of the endpoints, in their order. `asked`: the names of the query.
 fn of_endpoints(
     offered: &[ListedEndpoint],
+    asked: &[String],
     owners: &BTreeMap<NodeId, &Member>,
     port: Option<u16>,
 ) -> Vec<PrometheusTargets> {
@@ -108,7 +109,10 @@ fn of_endpoints(
         let group = of_endpoint(endpoint, owner, port);
         if !group.targets.is_empty() {
             let service = endpoint.service.as_ref().map(|service| &service.name);
-            by_service.entry(service).or_default().push((position, owner, group));
+            // An own replica is no substitute for the primary.
+            let is_meant = |wanted: &Wanted<'_>| service.is_some_and(|name| wanted.includes(name, &endpoint.labels));
+            let tags = asked.iter().filter_map(|name| Wanted::as_tag(name)).filter(is_meant).map(|wanted| wanted.tag);
+            by_service.entry((service, Vec::from_iter(tags))).or_default().push((position, owner, group));
         }
     }
 

@@ -42,7 +42,7 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 struct UsableQuery {
-    /// Comma-separated services, by id or name. Default: all.
+    /// Comma-separated services, by id or name, or as `TAG.SERVICE`. Default: all.
     service: Option<String>,
     /// Only the endpoints that take the traffic of this node.
     near: bool,

@@ -92,7 +92,8 @@ impl Template {
         let tree = machinery::parse(text, name, syntax).map_err(parsed)?;
         environment.add_template_owned(name.to_owned(), conditions::rewrite(text, &tree)).map_err(parsed)?;
         // Any other template would send the traffic of the whole service to a suspect.
-        let last_resort = if text.contains(TAGS_LABEL) { LastResort::PerTag } else { LastResort::PerService };
+        let names_tags = selectors.reads_tags() || text.contains(TAGS_LABEL);
+        let last_resort = if names_tags { LastResort::PerTag } else { LastResort::PerService };
         Ok(Self { environment, name: name.to_owned(), last_resort, has_services: text.contains("services"), selectors })
     }
 
@@ -281,7 +282,7 @@ mod tests {
 
     #[test]
     fn template_that_names_tags_keeps_a_suspect_with_a_tag_that_no_usable_endpoint_has() {
-        let listed = |comment: &str, nodes: &[(Status, &str)]| {
+        let listed = |unused: &str, nodes: &[(Status, &str)]| {
             let mut members = Vec::new();
             let mut endpoints = Vec::new();
             for (n, (status, tags)) in (1_u8..).zip(nodes) {
@@ -298,7 +299,8 @@ mod tests {
             }
             let lists = "{% for list in [services[0].endpoints, services[0].servers] %}\
                 {{ list | map(attribute='port') | join }};{% endfor %}";
-            let template = Template::parse("t.j2", &format!("{{# {comment} #}}{lists}")).unwrap();
+            let template =
+                Template::parse("t.j2", &format!("{{% if false %}}{{{{ {unused} }}}}{{% endif %}}{lists}")).unwrap();
             let context = Context::select(members.iter(), endpoints.iter(), &[], "a", template.last_resort());
             template.render(&context).unwrap()
         };
@@ -310,10 +312,30 @@ mod tests {
             (&[(suspect, ""), (ready, "standby")], "2;2;"),
             (&[(down, "primary"), (ready, "standby")], "2;2;"),
         ] {
-            assert_eq!(listed("gossipd.tags", nodes), expected, "{nodes:?}");
-            assert_eq!(listed("no tags", nodes), "2;2;", "{nodes:?}");
+            assert_eq!(listed("'gossipd.tags'", nodes), expected, "{nodes:?}");
+            assert_eq!(listed("services[0].servers[0].tags", nodes), expected, "{nodes:?}");
+            assert_eq!(listed("'no tags'", nodes), "2;2;", "{nodes:?}");
         }
-        assert_eq!(listed("gossipd.tags", &[(suspect, ""), (suspect, "a")]), "12;12;");
+        assert_eq!(listed("'gossipd.tags'", &[(suspect, ""), (suspect, "a")]), "12;12;");
+    }
+
+    #[test]
+    fn wanted_tag_has_its_own_last_resort() {
+        let node = |n: u8, status| Member { id: NodeId::from_bytes([n; 16]), status, ..crate::fake::member() };
+        let members = [node(1, Status::Suspect), node(2, Status::Ready)];
+        let endpoints = [(1, "Primary"), (2, "replica")].map(|(n, tag)| Endpoint {
+            node: NodeId::from_bytes([n; 16]),
+            service: Some(Service { id: None, name: "db".to_owned(), vip_v4: None, vip_v6: None }),
+            addresses: vec![format!("10.0.0.{n}/32")],
+            ports: vec![Port::of_machine(Protocol::Tcp, n.into())],
+            labels: [(TAGS_LABEL.to_owned(), tag.to_owned())].into(),
+            ..crate::fake::endpoint()
+        });
+        let wanted = ["db", "primary.db"].map(str::to_owned);
+        let context = Context::new(members.iter(), endpoints.iter(), &wanted, "a");
+        let text = "{% for service in services %}{{ service.name }}: {{ service.servers | map(attribute='tags') | list }};{% endfor %}";
+        let rendered = Template::parse("t.j2", text).unwrap().render(&context).unwrap();
+        assert_eq!(rendered.replace('"', "'"), "db: [['replica']];primary.db: [['primary']];");
     }
 
     #[test]

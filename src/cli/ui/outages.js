@@ -1,5 +1,5 @@
 // The names without a usable endpoint: services, and tags such as `primary.pg`. The daemon lists only those that have failed, and some of
-// them only after a while. Its history has no tags, and no service that has never been usable, so the page adds their events.
+// them only after a while. Its history has no entries for tags, nor for a service that has never been usable, so the page adds their events.
 
 /** @import { Instance, Service } from "./model.js" */
 import { now } from "./api.js";

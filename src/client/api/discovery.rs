@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(feature = "schema", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub struct PrometheusQuery {
-    /// List the endpoints of this service, by id or name, instead of the nodes.
+    /// List the endpoints of this service, by id or name, or as `TAG.SERVICE`, instead of the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// Port of the targets. Default for nodes: 9100, the port of `node_exporter`. Default for a service: the target port

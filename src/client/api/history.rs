@@ -34,6 +34,9 @@ pub struct HistoryEntry {
     /// The services that the change concerns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<String>,
+    /// The tags of an endpoint.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
     /// For each of `services`, the number of its endpoints that are unusable while their node is suspect or down.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoint_counts: Vec<usize>,

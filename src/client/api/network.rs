@@ -384,7 +384,7 @@ pub struct EndpointFilter {
     /// Networks, by id or name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
-    /// Services, by id or name.
+    /// Services, by id or name, or as `TAG.SERVICE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
     /// Nodes, by id, prefix of an id, host name, or `self`.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use gossipd_core::traffic::{Wanted, has_tag};
 use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -418,11 +419,16 @@ impl NetworkTable {
         self.endpoints.get(&(network, node, id)).map(Arc::as_ref)
     }
 
-    /// The endpoints of a service, by name or id, that can take traffic: the same as the daemon lists with `usable`. `members`
-    /// follows the same subscription.
+    /// The endpoints of a service, by name, by id or as `TAG.SERVICE`, that can take traffic: the same as the daemon lists with
+    /// `usable`. `members` follows the same subscription.
     pub fn usable<'a>(&'a self, members: &'a MemberTable, service: &'a str) -> impl Iterator<Item = &'a Endpoint> {
+        let is_of = |endpoint: &Endpoint, name: &str| {
+            endpoint.service.as_ref().is_some_and(|of| of.name == name || of.id.as_deref() == Some(name))
+        };
+        let Wanted { service, tag } = Wanted::of(service, |name| self.endpoints().any(|one| is_of(one, name)));
         self.endpoints().filter(move |endpoint| {
-            endpoint.service.as_ref().is_some_and(|of| of.name == service || of.id.as_deref() == Some(service))
+            is_of(endpoint, service)
+                && tag.is_none_or(|tag| has_tag(&endpoint.labels, tag))
                 && members.get(endpoint.node).is_some_and(|node| endpoint.offer(node) == Some(Offer::Usable))
         })
     }

@@ -32,7 +32,7 @@ pub(crate) struct HistoryArgs {
     /// Only changes of this node: a host name, an id, a unique prefix of an id, or self. It may be a former member
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Only changes that concern this service
+    /// Only changes that concern this service, or TAG.SERVICE
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
     /// Show each single change, short suspicions too. The format ndjson does so without it

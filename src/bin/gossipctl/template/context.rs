@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL, exported_labels};
-use gossipd_core::traffic::{Scraped, is_only_silent, scrape_targets};
+use gossipd_core::traffic::{Scraped, Wanted, is_only_silent, scrape_targets};
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
@@ -63,7 +63,6 @@ pub(crate) struct EndpointView {
     #[cfg_attr(test, serde(skip))]
     owner: NodeId,
     /// In lower case, as DNS has them.
-    #[cfg_attr(test, serde(skip))]
     tags: Vec<String>,
 }
 
@@ -112,7 +111,7 @@ impl ServiceView {
 
 impl EndpointView {
     fn variable(&self) -> Value {
-        let Self { address, port, protocol, hostport, node, task, labels, priority, weight, owner: _, tags: _ } = self;
+        let Self { address, port, protocol, hostport, node, task, labels, priority, weight, owner: _, tags } = self;
         record([
             ("address", address.to_string().into()),
             ("port", (*port).into()),
@@ -123,6 +122,7 @@ impl EndpointView {
             ("labels", labels.0.clone()),
             ("priority", (*priority).into()),
             ("weight", (*weight).into()),
+            ("tags", Value::from(tags.clone())),
         ])
     }
 
@@ -140,6 +140,7 @@ impl EndpointView {
             ("task", self.task == other.task),
         ];
         self.protocol == other.protocol
+            && (!selectors.reads_tags() || BTreeSet::from_iter(&self.tags) == BTreeSet::from_iter(&other.tags))
             && fields.iter().all(|(field, is_equal)| *is_equal || !selectors.tests(field))
             && self.labels.named_by(selectors).eq(other.labels.named_by(selectors))
     }
@@ -286,6 +287,34 @@ fn views(endpoint: &Endpoint, owner: &Member, priority: u16) -> Vec<EndpointView
     endpoint.ports.iter().map(view).collect()
 }
 
+/// The endpoints of each wanted name, which is `SERVICE` or `TAG.SERVICE`. Without names, those of each service.
+fn by_name<'a, 'b>(
+    endpoints: impl Iterator<Item = &'a Endpoint>,
+    wanted: impl Iterator<Item = &'b str>,
+) -> BTreeMap<String, Vec<&'a Endpoint>> {
+    let wanted = Vec::from_iter(wanted);
+    let tagged = wanted.iter().filter_map(|name| Wanted::as_tag(name)).map(|tagged| tagged.service);
+    let read: BTreeSet<_> = tagged.chain(wanted.iter().copied()).collect();
+    let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for endpoint in endpoints {
+        if let Some(service) = &endpoint.service
+            && (read.is_empty() || read.contains(service.name.as_str()))
+        {
+            by_service.entry(service.name.clone()).or_default().push(endpoint);
+        }
+    }
+    if wanted.is_empty() {
+        return by_service;
+    }
+
+    let meant = |name: &str| {
+        let wanted = Wanted::of(name, |name| by_service.contains_key(name));
+        let all = by_service.get(wanted.service).into_iter().flatten().copied();
+        (name.to_owned(), all.filter(|endpoint| wanted.includes(wanted.service, &endpoint.labels)).collect())
+    };
+    wanted.into_iter().map(meant).collect()
+}
+
 /// Names for configuration files: `svc/x` becomes `svc-x`. If several names differ in nothing else, all but one get a suffix,
 /// which does not depend on the other names.
 fn config_names(names: &[String]) -> Vec<String> {
@@ -345,15 +374,7 @@ impl Context {
     ) -> Self {
         let members: Vec<_> = members.collect();
         let owners: BTreeMap<_, _> = members.iter().map(|member| (member.id, *member)).collect();
-        let mut by_service: BTreeMap<_, Vec<_>> = wanted.iter().map(|name| (name.clone(), Vec::new())).collect();
-        for endpoint in endpoints {
-            let Some(service) = endpoint.service.as_ref() else { continue };
-            if !wanted.is_empty() && !by_service.contains_key(&service.name) {
-                continue;
-            }
-            let listed = by_service.entry(service.name.clone()).or_default();
-            listed.extend(owners.get(&endpoint.node).map(|owner| (endpoint, *owner)));
-        }
+        let by_service = by_name(endpoints, wanted.iter().map(String::as_str));
         let near = nearness(members.iter().copied());
         let offered = |all: &[(&Endpoint, &Member)], offer_of: fn(&Endpoint, &Member) -> Option<Offer>| {
             let mut offered = Vec::new();
@@ -371,6 +392,7 @@ impl Context {
         };
         let names: Vec<_> = by_service.keys().cloned().collect();
         let services = by_service.into_iter().zip(config_names(&names)).map(|((name, all), config_name)| {
+            let all = Vec::from_iter(all.into_iter().filter_map(|one| Some((one, *owners.get(&one.node)?))));
             let for_clients = offered(&all, Endpoint::offer);
             let lists_peers = all.iter().any(|(_, owner)| owner.is_self)
                 && all.iter().any(|(endpoint, _)| is_only_silent(endpoint.state, &endpoint.labels));
@@ -407,20 +429,19 @@ impl Context {
     /// This context with the `targets` of its services. Few templates read them.
     pub(crate) fn with_targets<'a>(mut self, endpoints: impl Iterator<Item = &'a Endpoint>) -> Self {
         let owners: BTreeMap<_, _> = self.nodes.iter().map(|node| (node.member.id, &node.member)).collect();
-        let described = endpoints.filter_map(|endpoint| {
+        let described = |endpoint: &'a Endpoint| {
             let owner = *owners.get(&endpoint.node)?;
             let docker_task = endpoint.task.as_deref().filter(|_| endpoint.labels.contains_key(TASK_LABEL));
             let scraped =
                 Scraped { state: endpoint.state, docker_task, status: owner.status, availability: owner.availability };
-            Some(((&endpoint.service.as_ref()?.name, views(endpoint, owner, 0)), scraped))
-        });
-        let mut by_service: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, views) in scrape_targets(described.collect()) {
-            by_service.entry(name).or_default().extend(views.into_iter().filter(|view| view.protocol == Protocol::Tcp));
-        }
+            Some((views(endpoint, owner, 0), scraped))
+        };
+        let mut by_name = by_name(endpoints, self.services.iter().map(|service| service.name.as_str()));
 
         for service in &mut self.services {
-            service.targets = by_service.remove(&service.name).unwrap_or_default();
+            let all = by_name.remove(&service.name).into_iter().flatten().filter_map(described);
+            let views = scrape_targets(all.collect()).into_iter().flatten();
+            service.targets = views.filter(|view| view.protocol == Protocol::Tcp).collect();
             service.targets.sort_by(|a, b| a.key().cmp(&b.key()));
             service.targets.dedup_by_key(|target| (target.address, target.port));
         }

@@ -22,6 +22,7 @@ pub(crate) struct Selectors {
     tested: BTreeSet<String>,
     /// The template uses labels as a whole, as in `server.labels | tojson`.
     reads_all_labels: bool,
+    reads_tags: bool,
 }
 
 impl Selectors {
@@ -29,7 +30,8 @@ impl Selectors {
     pub(crate) fn of(text: &str, syntax: SyntaxConfig) -> Self {
         let tokens: Vec<_> = tokenize(text, false, syntax).map_while(Result::ok).map(|(token, _)| token).collect();
         let reads_all_labels = (0..tokens.len()).filter_map(|at| tokens.get(at..)).any(starts_with_all_labels);
-        let mut selectors = Self { reads_all_labels, ..Self::default() };
+        let reads_tags = (0..=tokens.len()).filter_map(|at| tokens.get(..at)).any(ends_with_tags);
+        let mut selectors = Self { reads_all_labels, reads_tags, ..Self::default() };
         let mut of_tag = Vec::new();
         let mut may_select = false;
         let mut has_macro = false;
@@ -67,6 +69,11 @@ impl Selectors {
         self.named.contains("targets")
     }
 
+    /// Whether the template reads the `tags` of an endpoint.
+    pub(crate) const fn reads_tags(&self) -> bool {
+        self.reads_tags
+    }
+
     /// Whether the template can use an endpoint as a fallback.
     pub(crate) fn reads_priority(&self) -> bool {
         self.named.contains("priority")
@@ -93,6 +100,16 @@ fn starts_with_all_labels(tokens: &[Token<'_>]) -> bool {
         [Token::Dot, Token::Ident(name), ..] => ["items", "keys", "values"].contains(name),
         [Token::BracketOpen, ..] => false,
         _ => true,
+    }
+}
+
+/// Whether the tokens end with the field `tags`. A label of the user may have that name, too.
+fn ends_with_tags(tokens: &[Token<'_>]) -> bool {
+    match tokens {
+        [.., Token::Ident("labels"), Token::Dot | Token::BracketOpen, _]
+        | [.., Token::Ident("labels"), Token::Dot, Token::Ident("get"), Token::ParenOpen, _] => false,
+        [.., Token::Dot, Token::Ident("tags")] | [.., Token::Str("tags")] => true,
+        _ => false,
     }
 }
 
@@ -156,6 +173,13 @@ mod tests {
             ("if one.labels.role == 'standby'", "n1n3;;", "n1;;"),
             ("if 'primary' in one.labels.values()", "n2;n2;", "n2;n2;"),
             ("if 'primary' in one.labels.get('gossipd.tags', '').split(',')", "n2;n2;", "n2;n2;"),
+            ("if 'primary' in one.tags", "n2;n2;", "n2;n2;"),
+            ("if 'standby' in one['tags']", "n1n3;;", "n1;;"),
+            (
+                "if not one.labels.tags and not one.labels['tags'] and not one.labels.get('tags')",
+                "n1n2n3;n2;",
+                "n1;n2;",
+            ),
             ("| selectattr('labels.role', 'eq', 'primary')", "n2;n2;", "n2;n2;"),
             ("if one.labels.role == 'primary' and one.priority == 0", "n2;n2;", "n2;n2;"),
             ("if one.task == 'primary'", "n2;n2;", "n2;n2;"),

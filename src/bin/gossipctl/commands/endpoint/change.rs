@@ -183,6 +183,10 @@ impl Change<'_> {
             ..EndpointFilter::default()
         };
         let mut endpoints = self.client.endpoints(&filter).await?.endpoints;
+        // The list also answers `TAG.SERVICE`, which a command that changes endpoints does not take.
+        endpoints.retain(|endpoint| {
+            endpoint.service.as_ref().is_some_and(|of| of.name == service || of.id.as_deref() == Some(service))
+        });
         endpoints.sort_by_key(|endpoint| (endpoint.network, name(endpoint)));
         Ok(endpoints)
     }

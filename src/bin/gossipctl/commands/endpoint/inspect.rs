@@ -4,6 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
+use gossipd_core::traffic::Wanted;
 
 use crate::api::{Endpoint, EndpointFilter, ProblemKind};
 use crate::client::{Client, ClientError};
@@ -16,7 +17,7 @@ pub(crate) struct InspectArgs {
     /// Only endpoints in this network, by name or id
     #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
     network: Option<String>,
-    /// Endpoints, by id, unique prefix of an id, task or service. A name of several endpoints shows them all
+    /// Endpoints, by id, unique prefix of an id, task, service or TAG.SERVICE. A name of several endpoints shows them all
     #[arg(required = true, value_name = "ENDPOINT", add = ArgValueCandidates::new(complete::endpoints))]
     references: Vec<String>,
 }
@@ -65,8 +66,11 @@ fn kind(error: &ClientError) -> Option<ProblemKind> {
 /// The endpoints whose task or service has this name. If the list fails, the answer to the reference stands.
 async fn named(client: &Client, filter: &EndpointFilter, name: &str) -> Vec<Endpoint> {
     let mut endpoints = client.endpoints(filter).await.map(|listed| listed.endpoints).unwrap_or_default();
+    let is_service = |name: &str| endpoints.iter().flat_map(|endpoint| &endpoint.service).any(|of| of.name == name);
+    let wanted = Wanted::of(name, is_service);
     endpoints.retain(|endpoint| {
-        endpoint.task.as_deref() == Some(name) || endpoint.service.as_ref().is_some_and(|service| service.name == name)
+        endpoint.task.as_deref() == Some(name)
+            || endpoint.service.as_ref().is_some_and(|service| wanted.includes(&service.name, &endpoint.labels))
     });
     endpoints
 }

@@ -23,7 +23,7 @@ pub(crate) struct LsArgs {
     /// Filter by network; comma-separated names or ids
     #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
     network: Option<String>,
-    /// Filter by service; comma-separated names or ids
+    /// Filter by service; comma-separated names, ids or TAG.SERVICE
     #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
     /// Filter by node; comma-separated ids, host names or 'self'

@@ -59,8 +59,8 @@ Examples:
 
 Variables of a template:
   services   NAME and ENDPOINTS of each service: those that can take traffic, with address, port, protocol, hostport, node,
-             task, labels, weight, and priority: 0 if it takes the traffic of this machine. On a node of the service, ENDPOINTS
-             keeps peers that do not listen. SERVERS, for proxies, drops them, and has each TCP address and port once.
+             task, labels, tags, weight, and priority: 0 if it takes the traffic of this machine. On a node of the service,
+             ENDPOINTS keeps peers that do not listen. SERVERS, for proxies, drops them, and has each TCP address and port once.
              TARGETS also has the failed ones, for Prometheus. CONFIG_NAME is valid in configuration files
   nodes      nodes that have not left: hostname, ip, status, availability, role, labels, id, in_hosts
 MiniJinja's syntax: {% for service in services %}{{ service.name }}{% endfor %}";
@@ -90,7 +90,7 @@ pub(crate) struct RenderArgs {
     /// kill up to 1h, and is 1h with --once [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = pause)]
     exec_timeout: Option<Duration>,
-    /// Only these services, also while they have no endpoint; can be repeated [default: all services]
+    /// Only these services, also while they have no endpoint; TAG.SERVICE selects a tag; can be repeated [default: all services]
     #[arg(long, value_name = "SERVICE")]
     service: Vec<String>,
     /// Fail without the right to write. By default, render confirms changes if it has that right: 'endpoint disable' and 'node drain' on

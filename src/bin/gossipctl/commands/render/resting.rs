@@ -6,6 +6,7 @@ use std::time::Duration;
 use gossipd_core::reserved::TASK_LABEL;
 use tokio::time::Instant;
 
+use crate::api::tags;
 use crate::client::{MemberTable, NetworkTable};
 use crate::record::network::EndpointState;
 use crate::record::{Availability, NodeId};
@@ -14,7 +15,7 @@ use crate::template::{Context, Listed};
 /// A service that has not returned after this time is new when it does.
 const MEMORY: Duration = Duration::from_secs(3_600);
 
-/// The services that were disabled or drained on a node, and when that was last seen.
+/// The services and each `TAG.SERVICE`, in lower case, that were disabled or drained on a node, and when that was last seen.
 #[derive(Debug, Default)]
 pub(super) struct Resting(BTreeMap<(NodeId, String), Instant>);
 
@@ -28,7 +29,10 @@ impl Resting {
                 members.get(endpoint.node).is_some_and(|node| node.availability == Some(Availability::Drain));
             let is_disabled = endpoint.state == EndpointState::Disabled && !endpoint.labels.contains_key(TASK_LABEL);
             if is_drained || is_disabled {
-                self.0.insert((endpoint.node, service.name.clone()), now);
+                let tagged = tags(&endpoint.labels).map(|tag| format!("{tag}.{}", service.name));
+                for name in tagged.chain([service.name.clone()]) {
+                    self.0.insert((endpoint.node, name.to_lowercase()), now);
+                }
             }
         }
     }
@@ -38,7 +42,7 @@ impl Resting {
         let nodes: BTreeSet<_> = self.0.keys().map(|(node, _)| *node).collect();
         let is_concerned = |node: &NodeId| nodes.contains(node);
         let known: BTreeSet<_> = shown.listed(is_concerned).collect();
-        let key = |listed: &Listed| (listed.owner, listed.service.clone());
+        let key = |listed: &Listed| (listed.owner, listed.service.to_lowercase());
         let new = present.listed(is_concerned).filter(|listed| !known.contains(listed));
         let returned: BTreeSet<_> = new.filter(|listed| self.0.contains_key(&key(listed))).collect();
         for listed in returned.iter().filter(|listed| listed.is_complete()) {
