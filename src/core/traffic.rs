@@ -7,11 +7,12 @@
 //! A change of the rule goes into the table test here, and into the table in `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use crate::health::Source;
 use crate::record::near::tags;
-use crate::record::network::EndpointState;
-use crate::record::{Availability, Status};
+use crate::record::network::{Endpoint, EndpointState, NetworkId, Protocol};
+use crate::record::{Availability, NodeId, Status};
 use crate::reserved::Silence;
 
 /// Whether only the watch of its port has taken an endpoint out.
@@ -49,6 +50,36 @@ impl<'a> Wanted<'a> {
 /// Whether an endpoint with these labels has a tag. As in DNS, the case does not matter.
 pub fn has_tag(labels: &BTreeMap<String, String>, tag: &str) -> bool {
     tags(labels).any(|own| own.eq_ignore_ascii_case(tag))
+}
+
+/// The server behind an endpoint, as a hash. Endpoints with the same server are *alternatives*, such as `primary` and `replica` of one
+/// database: while one is enabled, the failing checks of the others are normal.
+///
+/// Two nodes have no server in common, as an address such as 127.0.0.1 means another machine on each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Server(u64);
+
+impl Server {
+    /// `ports`: each with its protocol, its published and its target number. `None`: there is no address or no port.
+    pub fn new(
+        place: (NodeId, NetworkId),
+        service: &str,
+        addresses: &[impl Hash],
+        ports: impl Iterator<Item = (Protocol, u16, u16)>,
+    ) -> Option<Self> {
+        let ports: BTreeSet<_> =
+            ports.map(|(protocol, published, target)| (protocol.word(), published, target)).collect();
+        let mut hasher = DefaultHasher::new();
+        (place, service, addresses, &ports).hash(&mut hasher);
+        (!addresses.is_empty() && !ports.is_empty()).then(|| Self(hasher.finish()))
+    }
+
+    /// The server behind an endpoint of this node in this network.
+    pub fn of(place: (NodeId, NetworkId), endpoint: &Endpoint) -> Option<Self> {
+        let ports = endpoint.ports.iter().map(|port| (port.protocol, port.published, port.target));
+        let addresses = Vec::from_iter(endpoint.addresses.iter().map(|cidr| cidr.addr));
+        Self::new(place, &endpoint.service.as_ref()?.name, &addresses, ports)
+    }
 }
 
 /// What decides whether Prometheus scrapes an endpoint.
@@ -271,6 +302,24 @@ mod tests {
     }
 
     #[test]
+    fn alternatives_have_the_same_node_service_address_and_port() {
+        let server = |node, service, addresses: &[&str], ports: &[u16]| {
+            let ports = ports.iter().map(|port| (Protocol::Tcp, *port, *port));
+            Server::new((NodeId::from_bytes([node; 16]), NetworkId::HOST), service, addresses, ports)
+        };
+        let first = server(1, "pg", &["a"], &[1, 2]);
+        assert!(first.is_some() && first == server(1, "pg", &["a"], &[2, 1]));
+        let others = [
+            server(2, "pg", &["a"], &[1, 2]),
+            server(1, "db", &["a"], &[1, 2]),
+            server(1, "pg", &["b"], &[1, 2]),
+            server(1, "pg", &["a"], &[1]),
+        ];
+        assert!(!others.contains(&first));
+        assert_eq!([server(1, "pg", &[], &[1]), server(1, "pg", &["a"], &[])], [None; 2]);
+    }
+
+    #[test]
     fn failed_endpoint_is_scraped_unless_it_is_out_of_use_or_a_replaced_task() {
         use EndpointState::{Disabled, Enabled, Unhealthy};
         let one = |state, docker_task, status| Scraped { state, docker_task, status, availability: None };
@@ -288,7 +337,6 @@ mod tests {
         ];
         assert_eq!(scrape_targets(all), ["unhealthy", "suspect", "down", "replacement", "lost"]);
     }
-    use crate::record::NodeId;
     use crate::record::near::Nearness;
 
     #[test]

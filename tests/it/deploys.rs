@@ -244,9 +244,8 @@ fn single_server_and_last_tag_get_a_warning_and_exempt_services_do_not_count() {
     }
 
     let listed = squeezed(&nodes[1].ctl(&["endpoint", "services"]).ok());
-    let rows =
-        "db registered 1/2 80/tcp one, two\njob registered 0/2 80/tcp one, two\nsolo registered 0/1 80/tcp one\n";
-    assert_eq!(listed, format!("SERVICE KIND USABLE PORTS NODES\n{rows}"));
+    let rows = "db registered 1/2 80/tcp one, two primary: 0\njob registered 0/2 80/tcp one, two\nsolo registered 0/1 80/tcp one\n";
+    assert_eq!(listed, format!("SERVICE KIND USABLE PORTS NODES TAGS\n{rows}"));
 }
 
 #[test]

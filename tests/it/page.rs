@@ -301,3 +301,18 @@ fn page_shows_what_has_happened_before_a_restart() {
         page.browser.wait_until(&format!("$('events').innerText.includes('{text}')"));
     }
 }
+
+#[test]
+#[ignore = "needs chromium"]
+fn page_counts_alternatives_as_one_endpoint() {
+    if !has_programs(&["chromium"]) {
+        return;
+    }
+    let (nodes, _servers) = crate::tags::database();
+    wait_for_output(&nodes[0], &["endpoint", "ls"], "503");
+    let mut page = Page::of(&nodes[0]);
+    page.wait_until_live(3);
+    page.browser.wait_until("$('services').innerText.includes('2 of 2 usable')");
+    let text = page.browser.eval("$('services').innerText + $('troubles').innerText");
+    assert!(!text.as_str().unwrap().contains("503"), "{text}");
+}

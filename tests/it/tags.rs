@@ -5,12 +5,12 @@ use std::fs;
 use gossipd::api::{RegisteredState, ServiceCause};
 
 use crate::deploys::fails;
-use crate::harness::{Node, Running, disable, start_cluster_on_fixed_ports, wait_for, wait_for_output};
+use crate::harness::{Node, Running, disable, squeezed, start_cluster_on_fixed_ports, wait_for, wait_for_output};
 use crate::lost_services::report;
 use crate::web::WebServer;
 
 /// Three nodes. The last two have the entries `primary` and `replica` of `pg`, and only `b` passes the check of the first.
-fn database() -> (Vec<Node>, Vec<WebServer>) {
+pub(crate) fn database() -> (Vec<Node>, Vec<WebServer>) {
     let nodes = start_cluster_on_fixed_ports(&["a", "b", "c"]);
     let mut servers = Vec::new();
     for (node, status) in nodes[1..].iter().zip([200, 503]) {
@@ -159,4 +159,27 @@ fn disable_waits_for_a_render_of_a_tag_and_enable_is_not_held_back_by_its_interv
         &["endpoint", "disable", "--service", "pg", "--timeout", "3s"],
         &["have not confirmed it yet: a "],
     );
+}
+
+#[test]
+fn failing_check_is_no_finding_while_an_alternative_is_usable() {
+    let (nodes, servers) = database();
+    let row = || squeezed(&nodes[0].ctl(&["endpoint", "services"]).ok());
+    let has_finding = || nodes[2].ctl(&["status"]).stdout.contains("checks-failing");
+    servers[1].set_status(200);
+    wait_for_output(&nodes[0], &["endpoint", "services"], "primary: 2");
+    assert!(row().contains("pg registered 2/2 "), "{}", row());
+
+    // A check that has passed before counts at once.
+    servers[1].set_status(503);
+    wait_for_output(&nodes[0], &["endpoint", "ls"], "503");
+    assert!(row().contains("pg registered 2/2 80/tcp b, c primary: 1, replica: 2"), "{}", row());
+    assert_eq!(report(&nodes[0]).registered.unwrap()[0].state, RegisteredState::Ready);
+    assert!(!has_finding());
+
+    // Another port is another server.
+    nodes[2].ctl(&["endpoint", "add", "pg", "--port", "81", "--task", "replica", "--wait"]);
+    assert!(row().contains("pg registered 2/3 "), "{}", row());
+    assert_eq!(report(&nodes[0]).registered.unwrap()[0].state, RegisteredState::Degraded);
+    assert!(has_finding());
 }

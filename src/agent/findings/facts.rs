@@ -10,6 +10,7 @@ use gossipd_core::node::{Authorities, CaChange, Health, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, EndpointState};
 use gossipd_core::record::spec::Timestamp;
 use gossipd_core::record::{Availability, ClusterId, NodeId, Role, Status};
+use gossipd_core::traffic::Server;
 
 use super::address_conflicts::AddressConflicts;
 use super::autolock::Autolock;
@@ -233,7 +234,7 @@ impl CoreFacts {
     }
 }
 
-/// This node's endpoints whose health check fails.
+/// This node's endpoints whose health check fails, and that have no enabled [alternative](Server).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FailingChecks {
     /// Each with its reason.
@@ -242,9 +243,20 @@ pub(super) struct FailingChecks {
 }
 
 fn failing_checks(node: &Node) -> FailingChecks {
-    let own = node.endpoints().endpoints_of(node.identity().id).filter_map(|(_, body)| body.endpoint().ok());
+    let mut enabled = BTreeSet::new();
+    let mut unhealthy = Vec::new();
+    for (name, body) in node.endpoints().endpoints_of(node.identity().id) {
+        let Ok(endpoint) = body.endpoint() else { continue };
+        let server = Server::of((name.owner, name.network), &endpoint);
+        match endpoint.state {
+            EndpointState::Enabled => enabled.extend(server),
+            EndpointState::Unhealthy => unhealthy.push((server, endpoint)),
+            EndpointState::Disabled => {}
+        }
+    }
+
     let mut failing = FailingChecks::default();
-    for endpoint in own.filter(|endpoint| endpoint.state == EndpointState::Unhealthy) {
+    for (_, endpoint) in unhealthy.into_iter().filter(|(server, _)| server.is_none_or(|it| !enabled.contains(&it))) {
         let Some(failure) = endpoint.labels.get(CHECK_FAILURE_LABEL) else { continue };
         let service = endpoint.service.map(|service| service.name);
         let name = endpoint.task.or_else(|| service.clone()).unwrap_or_default();

@@ -3,7 +3,7 @@
 //!
 //! An endpoint is unhealthy before its first check has passed, too. So an endpoint *fails* only if it was enabled until its check
 //! failed, or if it has been unhealthy for [`RebootTimes::start`]. Tasks of the services agent, and endpoints with `gossipd.monitor=false`, count
-//! while they are usable, and never fail.
+//! while they are usable, and never fail. An unhealthy endpoint with an enabled [alternative](Server) does not count.
 //!
 //! Three things are remembered, as no table has them:
 //! - A service is *gone* if its last endpoint in use has ended. An endpoint is *in use* unless it is disabled, or its node is drained.
@@ -19,6 +19,7 @@ use gossipd_core::node::{Instant, Member, Node, Now};
 use gossipd_core::record::network::{CHECK_FAILURE_LABEL, Endpoint, EndpointName, EndpointState};
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{MONITOR_LABEL, RebootTimes, Silence, TASK_LABEL};
+use gossipd_core::traffic::Server;
 use gossipd_core::wire::endpoint_delta::Scope;
 
 use super::gone::Gone;
@@ -52,11 +53,13 @@ enum Onset {
 struct Unhealthy {
     since: Instant,
     onset: Onset,
+    server: Option<Server>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Enabled {
     owner: NodeId,
+    server: Option<Server>,
     is_monitored: bool,
 }
 
@@ -83,6 +86,10 @@ impl Service {
     fn monitored_owners(&self) -> impl Iterator<Item = NodeId> {
         let enabled = self.enabled.iter().filter(|enabled| enabled.is_monitored).map(|enabled| enabled.owner);
         enabled.chain(self.unhealthy.keys().map(|name| name.owner))
+    }
+
+    fn has_enabled(&self, owner: NodeId, server: Server) -> bool {
+        self.enabled.binary_search_by_key(&(owner, Some(server)), |enabled| (enabled.owner, enabled.server)).is_ok()
     }
 
     fn is_in_use(&self, node: &Node) -> bool {
@@ -239,7 +246,7 @@ impl Services {
             None if has_failed => Onset::Unseen,
             _ => Onset::Start,
         };
-        self.insert(name, new, before.unwrap_or(Unhealthy { since: now, onset }));
+        self.insert(name, new, before.unwrap_or(Unhealthy { since: now, onset, server: None }));
     }
 
     /// An endpoint may have left its service. Follows [`Self::endpoint_changed`].
@@ -315,13 +322,16 @@ impl Services {
         service.tasks += usize::from(is_task(endpoint));
         service.exempt += usize::from(is_exempt(endpoint));
         let is_monitored = is_monitored(endpoint);
+        let server = Server::of((name.owner, name.network), endpoint);
         match state_with_address(endpoint) {
             Some(EndpointState::Enabled) => {
-                let enabled = Enabled { owner: name.owner, is_monitored };
+                let enabled = Enabled { owner: name.owner, server, is_monitored };
                 let at = service.enabled.partition_point(|other| *other <= enabled);
                 service.enabled.insert(at, enabled);
             }
-            Some(EndpointState::Unhealthy) if is_monitored => _ = service.unhealthy.insert(name, if_unhealthy),
+            Some(EndpointState::Unhealthy) if is_monitored => {
+                _ = service.unhealthy.insert(name, Unhealthy { server, ..if_unhealthy })
+            }
             _ => {}
         }
     }
@@ -329,7 +339,8 @@ impl Services {
     fn remove(&mut self, name: EndpointName, endpoint: &Endpoint) -> Option<Unhealthy> {
         let key = service_of(endpoint)?;
         let service = self.by_name.get_mut(key)?;
-        let enabled = Enabled { owner: name.owner, is_monitored: is_monitored(endpoint) };
+        let server = Server::of((name.owner, name.network), endpoint);
+        let enabled = Enabled { owner: name.owner, server, is_monitored: is_monitored(endpoint) };
         if state_with_address(endpoint) == Some(EndpointState::Enabled)
             && let Ok(at) = service.enabled.binary_search(&enabled)
         {
@@ -503,13 +514,15 @@ impl Services {
             let mut held = Service { endpoints: holders.len(), ..Service::default() };
             for (name, holder) in holders {
                 match *holder {
-                    Holder::Enabled { is_monitored } => held.enabled.push(Enabled { owner: name.owner, is_monitored }),
+                    Holder::Enabled { is_monitored } => {
+                        held.enabled.push(Enabled { owner: name.owner, server: None, is_monitored })
+                    }
                     Holder::Out => {
                         let unhealthy = self.by_name.get(service).and_then(|all| all.unhealthy.get(name));
                         held.unhealthy.extend(unhealthy.map(|unhealthy| (*name, *unhealthy)));
                     }
                     Holder::Recalled => {
-                        _ = held.unhealthy.insert(*name, Unhealthy { since: now, onset: Onset::Unseen })
+                        _ = held.unhealthy.insert(*name, Unhealthy { since: now, onset: Onset::Unseen, server: None })
                     }
                 }
             }
@@ -526,7 +539,7 @@ impl Services {
     fn tally(&self, service: &Service, absent: &Absent, now: Instant) -> Tally {
         let has_only_tasks = service.tasks == service.endpoints;
         let mut tally = Tally { has_exempt: service.exempt > 0, has_only_tasks, ..Tally::default() };
-        for Enabled { owner, is_monitored } in &service.enabled {
+        for Enabled { owner, is_monitored, .. } in &service.enabled {
             match absent.0.get(owner) {
                 None => tally.usable += 1,
                 Some(Absence::Suspect) => tally.last_resort += 1,
@@ -534,8 +547,9 @@ impl Services {
                 Some(_) => {}
             }
         }
-        for (name, Unhealthy { since, onset }) in &service.unhealthy {
-            if tally.count_absent(name.owner, absent, 1) {
+        for (name, Unhealthy { since, onset, server }) in &service.unhealthy {
+            let has_alternative = server.is_some_and(|server| service.has_enabled(name.owner, server));
+            if has_alternative || tally.count_absent(name.owner, absent, 1) {
                 continue;
             }
             let age = now - *since;

@@ -140,6 +140,30 @@ function instanceOf([key, endpoint]) {
 export const inState = (instances, ...states) => instances.filter(instance => states.includes(instance.state));
 
 /**
+ * The instances of one service by their servers. Those with the same node, address and port are alternatives, such as the roles of a
+ * database.
+ * @param {Instance[]} instances
+ */
+export function byServer(instances) {
+  const serverOf = (/** @type {Instance} */ { key, endpoint: { node, network, addresses, ports } }) =>
+    addresses.length && ports.length ? JSON.stringify([node, network, addresses, ports.map(port => [port.protocol, port.published, port.target]).sort()]) : key;
+  /** @type {Map<string, Instance[]>} */
+  const servers = new Map();
+  for (const instance of instances) {
+    const server = serverOf(instance);
+    servers.set(server, [...servers.get(server) ?? [], instance]);
+  }
+  return [...servers.values()];
+}
+
+/**
+ * The unhealthy instances of one service that have no enabled alternative.
+ * @param {Instance[]} instances
+ */
+export const failingOf = instances =>
+  inState(byServer(instances).filter(all => all.every(({ endpoint }) => endpoint.state !== "enabled")).flat(), "unhealthy");
+
+/**
  * @param {Instance[]} instances
  * @returns {Service[]}
  */

@@ -8,7 +8,7 @@ import { h, quote } from "./dom.js";
 import { endpointSection, labelsOf, portsOf } from "./endpoints.js";
 import { eventSection, momentSection, nodeIdOf } from "./events.js";
 import { log } from "./log.js";
-import { inState, taggedName } from "./model.js";
+import { byServer, failingOf, inState, taggedName } from "./model.js";
 import { PAGE_ROWS, badge, chips, dotted, facts, filtered, listOf, noMatch, paged, remark, row, section, stateCounts, table } from "./parts.js";
 import { polled } from "./polls.js";
 import { cluster, hostname } from "./stream.js";
@@ -18,10 +18,13 @@ import { ofService, ofTags, ofUnserved, troubleList } from "./troubles.js";
 import { counted, natural, number } from "./words.js";
 
 /** @param {Service} service */
-const stripOf = ({ name, instances }) => strip(timelineOfService(name, instances.map(instance => instance.key)), { view: "service", name }, name);
+const stripOf = ({ name, instances }) => strip(timelineOfService(name, byServer(instances).map(all => all.map(({ key }) => key))), { view: "service", name }, name);
 
 /** @param {Service} service */
-const usable = ({ instances }) => instances.length === 0 ? "no endpoint" : `${number(inState(instances, "usable").length)} of ${number(instances.length)} usable`;
+function usable({ instances }) {
+  const servers = byServer(instances);
+  return servers.length === 0 ? "no endpoint" : `${number(servers.filter(all => inState(all, "usable").length).length)} of ${number(servers.length)} usable`;
+}
 
 /**
  * Elsewhere, `gone` is the grey word for an object that was removed.
@@ -36,7 +39,7 @@ const badgeOf = ({ state, gone }) => badge(gone ? "warning" : state, state);
 function lack({ instances, rows, downTags, unserved, gone }) {
   if (downTags.length > 0) return `${downTags.map(taggedName).join(", ")} ${downTags.length > 1 ? "are" : "is"} down`;
   if (unserved.length > 0 && inState(instances, "usable").length > 0) return `no usable endpoint for ${unserved.map(({ name }) => name).join(", ")}`;
-  const failure = inState(instances, "unhealthy")[0]?.endpoint.labels[FAILURE_LABEL];
+  const failure = failingOf(instances)[0]?.endpoint.labels[FAILURE_LABEL];
   const down = [...new Set(inState(instances, "down").map(({ endpoint }) => hostname(endpoint.node)))];
   return failure ?? (down.length > 1 ? `${number(down.length)} nodes are down` : down.length ? `${down[0]} is down` : (rows[0] ?? gone)?.what);
 }

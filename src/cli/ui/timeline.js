@@ -124,9 +124,15 @@ function usesOf(name, present) {
 
 /**
  * @param {string} name
- * @param {string[]} present The keys of its present endpoints.
+ * @param {string[][]} servers The keys of its present endpoints, with alternatives in one list.
  */
-export const timelineOfService = (name, present) => withGaps(combined(usesOf(name, present), (_, count) => stateOfService(count)), log.endpointsFrom);
+export function timelineOfService(name, servers) {
+  const uses = usesOf(name, servers.flat());
+  // The rest are former endpoints.
+  const alternatives = servers.map(keys => uses.splice(0, keys.length));
+  const best = alternatives.flatMap(all => all.length === 1 ? all : [combined(all, (states, count) => ["usable", "suspect", "unhealthy"].find(count) ?? states[0])]);
+  return withGaps(combined([...best, ...uses], (_, count) => stateOfService(count)), log.endpointsFrom);
+}
 
 /**
  * Whether one of these endpoints of a service is usable, and since when that is so.

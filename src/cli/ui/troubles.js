@@ -11,7 +11,7 @@ import { h, quote } from "./dom.js";
 import { reason, sentence } from "./events.js";
 import { isImplied } from "./folding.js";
 import { countUntil, log } from "./log.js";
-import { inState, taggedName } from "./model.js";
+import { failingOf, inState, taggedName } from "./model.js";
 import { outageSince } from "./outages.js";
 import { badge, dotted, link, listOf, nodeLink, paged, remark, section, time, toneOf } from "./parts.js";
 import { polled, whyOutdated } from "./polls.js";
@@ -191,7 +191,7 @@ export function ofService({ name, instances, rows, gone, registered }) {
   // The nodes that are down have a trouble of their own.
   if (registered && registered.state !== "down" && registered.failing > 0) {
     const { failing } = registered;
-    const unhealthy = inState(instances, "unhealthy");
+    const unhealthy = failingOf(instances);
     const title = titled(`: ${failing} of ${counted(instances.length, "endpoint")} ${failing > 1 ? "fail their checks" : "fails its check"}`);
     const detail = () => listOf(unhealthy, ({ endpoint }) => [nodeLink(endpoint.node), ": ", quote(endpoint.labels[FAILURE_LABEL] ?? "no check has passed")], 2);
     const times = unhealthy.map(instance => instance.since).filter(Number.isFinite).sort((a, b) => a - b);
@@ -248,7 +248,8 @@ function ofFinding({ code, severity, what, remedy }) {
  */
 export function troublesOf(model) {
   const down = ofNodes(model, "down");
-  const ownFailures = inState(model.instances, "unhealthy").filter(({ endpoint }) => endpoint.node === cluster.node);
+  const unnamed = inState(model.instances, "unhealthy").filter(({ endpoint }) => !endpoint.service);
+  const ownFailures = [...unnamed, ...model.services.flatMap(({ instances }) => failingOf(instances))].filter(({ endpoint }) => endpoint.node === cluster.node);
   const failing = new Set(model.services.filter(service => service.registered?.failing).map(service => service.name));
   const areChecksTold = ownFailures.every(({ endpoint }) => endpoint.service && failing.has(endpoint.service.name));
   const isTold = (/** @type {Finding} */ { code }) => code === "members-down" || (code === "checks-failing" && areChecksTold);
