@@ -493,3 +493,34 @@ fn machine_that_reboots_holds_up_no_command() {
     nodes[1].ctl(&ENABLE).ok();
     nodes[0].ctl(&["node", "drain", "two"]).ok();
 }
+
+#[test]
+fn add_and_update_say_on_stderr_that_nothing_has_changed() {
+    let node = start_cluster(&["one"]).remove(0);
+    let server = WebServer::start((node.ip, 0), 200, "");
+    let said = |line: &str| {
+        let output = node.ctl(&Vec::from_iter(line.split(' ')));
+        assert!(output.code == 0 && output.stdout.lines().count() == 1, "{output:?}");
+        output.stderr
+    };
+    let checked = format!("endpoint add web --port 80 --check http://{}/", server.addr);
+    for line in ["endpoint add web --port 80", "endpoint add web --port 80 --tag a --wait", &checked] {
+        assert_eq!(said(line), "", "{line}");
+        wait_for_state(&node, "web", "enabled");
+        assert_eq!(said(line), "web: unchanged\n", "{line}");
+    }
+    disable(&node, &["web"]);
+    assert_eq!(said(&checked), "web: enabled, as it was disabled\n");
+
+    for options in [
+        "--label-add a=1",
+        "--label-add a=2",
+        "--label-rm a",
+        "--availability pause",
+        "--availability pause --reason x",
+    ] {
+        let line = format!("node update {options} one");
+        assert_eq!([said(&line), said(&line)], ["", "one: unchanged\n"], "{line}");
+    }
+    assert_eq!(said("node update --label-rm other --role manager one"), "one: unchanged\n");
+}

@@ -406,7 +406,7 @@ fn add_and_doctor_warn_of_a_server_on_loopback_until_it_listens_on_the_registere
     assert!(!node.ctl(&["doctor"]).stdout.contains("the service local"));
 
     let _also = TcpListener::bind((node.ip, port)).unwrap();
-    assert_eq!(node.ctl(&add).stderr, "");
+    assert_eq!(node.ctl(&add).stderr, "cache: unchanged\n");
     assert!(!node.ctl(&["doctor"]).stdout.contains("loopback-only"));
 }
 

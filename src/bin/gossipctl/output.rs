@@ -114,6 +114,8 @@ pub(crate) struct Outcome {
     pub(crate) out: String,
     /// Hints of a successful command, for a terminal at stderr: scripts take what stdout has, and an empty stderr as success.
     pub(crate) hints: Vec<String>,
+    /// What a successful command has done, if stdout does not tell. For stderr, where tools such as Ansible read it.
+    pub(crate) notes: Vec<String>,
     /// Warnings of a successful command, for stderr.
     pub(crate) warnings: Vec<String>,
     /// Errors, for stderr. A command on several nodes can have both data and errors.
@@ -157,7 +159,7 @@ impl Outcome {
     }
 
     fn messages(&self, layout: fn(&str, &str) -> String) -> String {
-        let mut text = String::new();
+        let mut text: String = self.notes.iter().map(|note| format!("{}\n", printable(note))).collect();
         for warning in &self.warnings {
             text.push_str(&layout("Warning: ", &message(warning)));
         }

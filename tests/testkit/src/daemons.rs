@@ -139,9 +139,10 @@ impl Output {
         }
     }
 
-    /// The lines of stderr, without those that say what a command waits for: a busy machine causes them.
+    /// The lines of stderr, without those that say what a command waits for, which a busy machine causes, or what it has changed.
     pub fn messages(&self) -> Vec<&str> {
-        self.stderr.lines().filter(|line| !line.starts_with("Waiting for ")).collect()
+        let is_note = |line: &str| line.ends_with(": unchanged") || line.ends_with(": enabled, as it was disabled");
+        self.stderr.lines().filter(|line| !line.starts_with("Waiting for ") && !is_note(line)).collect()
     }
 
     /// Stdout. Fails unless the exit code is 0 and stderr has no message.

@@ -132,8 +132,8 @@ fn port(text: &str) -> Result<Port, String> {
     }
 }
 
-/// The ports of the endpoint that `spec` replaces, if it no longer has one of them.
-async fn replaced_ports(client: &Client, network: &str, spec: &EndpointSpec) -> Option<String> {
+/// The endpoint of this service that `spec` replaces.
+async fn former(client: &Client, network: &str, spec: &EndpointSpec) -> Option<Endpoint> {
     let service = spec.service.as_ref().map(|service| service.name.clone());
     let filter = EndpointFilter {
         network: Some(network.to_owned()),
@@ -143,10 +143,23 @@ async fn replaced_ports(client: &Client, network: &str, spec: &EndpointSpec) -> 
     };
     // A network that does not exist is reported by the write.
     let listed = client.endpoints(&filter).await.ok()?;
-    let former = listed.endpoints.into_iter().find(|endpoint| endpoint.task == spec.task);
+    listed.endpoints.into_iter().find(|endpoint| endpoint.task == spec.task)
+}
+
+/// What the write has done, if it was no ordinary change.
+fn note(service: &str, former: &Endpoint, present: &Endpoint) -> Option<String> {
+    let name = present.task.as_deref().unwrap_or(service);
+    if former == present {
+        return Some(format!("{name}: unchanged"));
+    }
+    (former.state == EndpointState::Disabled).then(|| format!("{name}: enabled, as it was disabled"))
+}
+
+/// The ports of the former endpoint that `spec` no longer has.
+fn replaced_ports(former: &Endpoint, spec: &EndpointSpec) -> Option<String> {
     let key = |port: &Port| (port.target, port.protocol);
     let is_lost = |port: &&Port| !spec.ports.iter().any(|new| key(new) == key(port));
-    let lost = former.iter().flat_map(|endpoint| &endpoint.ports).filter(is_lost);
+    let lost = former.ports.iter().filter(is_lost);
     let lost: Vec<_> = lost.map(|port| format!("port {}/{}", port.target, port.protocol)).collect();
     Some(lost.join(", ")).filter(|text| !text.is_empty())
 }
@@ -211,7 +224,8 @@ pub(crate) async fn run(socket: &Path, args: AddArgs) -> Result<Outcome, Failure
 /// Writes an endpoint that stays until it is removed.
 async fn store(client: &Client, args: &AddArgs, spec: EndpointSpec) -> Result<Outcome, Failure> {
     let AddArgs { network, check, waiting, service, .. } = args;
-    let replaced = replaced_ports(client, network, &spec).await;
+    let former = former(client, network, &spec).await;
+    let replaced = former.as_ref().and_then(|former| replaced_ports(former, &spec));
     let request = EndpointsRequest { set: vec![spec], ..EndpointsRequest::default() };
     let began = Instant::now();
     let EndpointsResponse { endpoints, seen } = client.set_endpoints(network, &request, waiting.wait).await?;
@@ -227,6 +241,7 @@ async fn store(client: &Client, args: &AddArgs, spec: EndpointSpec) -> Result<Ou
     }
     let mut outcome = Outcome::data(endpoints.iter().map(|endpoint| format!("{}\n", endpoint.id)).collect::<String>());
     for endpoint in &endpoints {
+        outcome.notes.extend(former.as_ref().and_then(|former| note(service, former, endpoint)));
         if let Some(reason) = endpoint.labels.get(CHECK_FAILURE_LABEL).filter(|_| check.is_some()) {
             outcome.warnings.push(format!("the check of {service} fails, so it gets no traffic: {reason}"));
         }

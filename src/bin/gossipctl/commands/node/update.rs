@@ -162,9 +162,21 @@ async fn update_nodes(
     let mut drained = Vec::new();
     let mut is_known_everywhere = true;
     for node in nodes {
+        let former = match client.member(node).await {
+            Ok(former) => Some(former),
+            // The update has its own words for an unknown node.
+            Err(ClientError::Problem(_) | ClientError::InvalidResponse(_)) => None,
+            Err(error) => {
+                outcome.record(error)?;
+                continue;
+            }
+        };
         match client.update_member(node, &request, wait).await {
             Ok(answer) => {
                 outcome.out.push_str(&done(node));
+                if former.is_some_and(|former| has_same_spec(&former, &answer.member)) {
+                    outcome.notes.push(format!("{node}: unchanged"));
+                }
                 if answer.changes_ca {
                     outcome.warnings.push(ca::rotation_warning(node));
                 } else if request.role == Some(Role::Worker) && answer.member.is_self {
@@ -203,6 +215,18 @@ async fn update_nodes(
         }
     }
     Ok(outcome)
+}
+
+/// Whether an update has left all that it can set. The daemon signs the entries anew in any case.
+fn has_same_spec(former: &Member, present: &Member) -> bool {
+    let explained = |member: &Member| -> Vec<_> {
+        let entries = member.spec.iter().filter(|entry| entry.reason.is_some() || entry.deadline.is_some());
+        entries
+            .map(|entry| (entry.field.clone(), entry.key.clone(), entry.reason.clone(), entry.deadline.clone()))
+            .collect()
+    };
+    (former.availability, former.role, &former.labels) == (present.availability, present.role, &present.labels)
+        && explained(former) == explained(present)
 }
 
 /// Names the registered services whose last endpoints are on these drained nodes. No scheduler moves them.
@@ -261,6 +285,8 @@ async fn wait_for_promotion(client: &Client, mut member: Member, end: Instant) -
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
     use crate::api::UpdateResponse;
     use crate::fake::{FakeDaemon, http};
@@ -276,17 +302,21 @@ mod tests {
         assert!(matches!(outcome, Ok(Promotion::TimedOut)));
     }
 
-    /// Answers an update of the node with `updated`, and later requests for the node with `later`.
+    /// Answers an update of the node with `updated`, and the next request for the node with `later`. Before, it is a worker.
     fn fake_promotion(updated: Member, later: Member) -> FakeDaemon {
+        let is_promoted = AtomicBool::new(false);
         FakeDaemon::serve(move |asked| {
             let answer = if asked.line.starts_with("POST ") {
+                is_promoted.store(true, Ordering::Relaxed);
                 serde_json::to_string(&UpdateResponse {
                     member: updated.clone(),
                     changes_ca: false,
                     unconfirmed: Vec::new(),
                 })
-            } else {
+            } else if is_promoted.swap(false, Ordering::Relaxed) {
                 serde_json::to_string(&later)
+            } else {
+                serde_json::to_string(&Member { role: Some(Role::Worker), ..updated.clone() })
             };
             http("200 OK", "application/json", &answer.unwrap())
         })
