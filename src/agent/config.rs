@@ -269,6 +269,7 @@ struct MetricsTable {
 struct DnsTable {
     listen: Option<String>,
     domain: Option<String>,
+    alt_domains: Vec<String>,
     address_limit: Option<usize>,
 }
 
@@ -509,6 +510,8 @@ pub struct Settings {
     pub dns_listen: Option<SocketAddr>,
     /// Domain of the names that the DNS server answers, in lower case and without a dot at the end.
     pub dns_domain: String,
+    /// Further domains with the same names, in the same form.
+    pub dns_alt_domains: Vec<String>,
     /// IPv4 and IPv6 addresses in one answer of the DNS server, at most; `None`: all.
     pub dns_address_limit: Option<usize>,
     /// Size of the recorded changes; 0: there is no history.
@@ -618,6 +621,7 @@ impl Settings {
             dns_domain: Given::in_file("dns.domain", file.dns.domain)
                 .checked(dns_domain)?
                 .unwrap_or_else(|| DNS_DOMAIN.to_owned()),
+            dns_alt_domains: alt_domains(file.dns.alt_domains)?,
             dns_address_limit: file.dns.address_limit.filter(|limit| *limit > 0),
             history_bytes: Given::in_file("history.size", file.history.size())
                 .checked(history_mib)?
@@ -754,6 +758,11 @@ fn dns_domain(text: &str) -> Result<String, String> {
     Err("expected a domain of letters, digits and '-', such as gossip.internal".to_owned())
 }
 
+fn alt_domains(texts: Vec<String>) -> Result<Vec<String>, ConfigError> {
+    let checked = |text| Given::in_file("dns.alt_domains", Some(text)).checked(dns_domain).transpose();
+    texts.into_iter().filter_map(checked).collect()
+}
+
 /// Parses a grace time, rounded up to whole seconds.
 fn restart_grace_s(text: &str) -> Result<u16, String> {
     let grace = humantime::parse_duration(text).map_err(|error| format!("{error}; expected for example 10s, or 0s"))?;
@@ -856,6 +865,7 @@ mod tests {
             ("[history]\nsize = 16", "history.size = \"16\": expected 1MiB to 60MiB, or 0"),
             ("[dns]\nlisten = \"8600\"", "dns.listen = \"8600\": expected an address with its port"),
             ("[dns]\ndomain = \"a b\"", "dns.domain = \"a b\": expected a domain"),
+            ("[dns]\nalt_domains = [\"consul\", \"\"]", "dns.alt_domains = \"\": expected a domain"),
             ("[protocol]\nfanout = 99", "protocol.fanout = \"99\": expected 1 to 16"),
             ("[protocol]\nprobe_rtt_ms = 900", "must be below probe_period_ms, which is 210"),
             ("[protocol]\nprobe_rtt_min_ms = 151", "must not be above probe_rtt_ms, which is 150"),

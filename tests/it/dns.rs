@@ -75,6 +75,31 @@ fn names_of_nodes_and_usable_endpoints_resolve() {
     expect(server, &["web.service.gossip.internal"], &[]);
 }
 
+#[test]
+#[ignore = "needs dig"]
+fn further_domains_give_the_same_answers() {
+    if !has_programs(&["dig"]) {
+        return;
+    }
+    let node = Node::new("one");
+    let server = SocketAddr::from((node.ip, free_port(node.ip)));
+    let mut node = node.with_config(&format!("[dns]\nlisten = '{server}'\nalt_domains = ['Consul.', 'dc1.consul']\n"));
+    node.start();
+    node.init();
+    node.ctl(&["endpoint", "add", "web", "--port", "80", "--tag", "a"]).ok();
+    let ip = node.ip.to_string();
+    for domain in ["gossip.internal", "consul", "dc1.consul"] {
+        let target = format!("{:08x}.addr.{domain}.", node.ip.to_bits());
+        expect(server, &["SRV", &format!("web.service.{domain}")], &[&format!("1 256 80 {target}")]);
+        for name in [format!("a.web.service.{domain}"), format!("one.node.{domain}"), target] {
+            expect(server, &[&name], &[&ip]);
+        }
+        let unknown = dig(server, &[&format!("db.service.{domain}")]).ok();
+        assert!(unknown.contains("NXDOMAIN") && unknown.contains(&format!("\n{domain}.\t")), "{unknown}");
+    }
+    assert!(dig(server, &["web.service.noconsul"]).ok().contains("REFUSED"));
+}
+
 /// A droplet with its provider's DNS servers for systemd-resolved, DNS over TLS, and the package's configuration. The system bus does not run yet.
 fn droplet_with_dns_servers() -> Sandbox {
     let root = env!("CARGO_MANIFEST_DIR");
@@ -196,6 +221,19 @@ fn programs_resolve_names_through_systemd_resolved() {
     assert_eq!(std::fs::read_to_string(sandbox.path("/etc/resolv.conf")).unwrap(), "nameserver 203.0.113.7\n");
     let asked = format!("PATH={tools}:$PATH resolvectl query swarm2.node.gossip.internal");
     assert!(sandbox.sh(&asked).ok().contains("127.0.0.2"));
+    expect_further_domains(&sandbox, &tools, &resolve_names);
+}
+
+/// The script reads a list on one line, and on several.
+fn expect_further_domains(sandbox: &Sandbox, tools: &str, resolve_names: &str) {
+    for list in ["['consul', \".dc1.consul\"] # 'no'", "[ # ['no']\n  \"consul\",\n  # \"no\",\n  'dc1.consul',\n]"] {
+        let config = format!("[dns]\nalt_domains = {list}\nlisten = '[::1]:8600'\n[log]\nfilter = 'info'\n");
+        std::fs::write(sandbox.path("/etc/gossipd/gossipd.toml"), config).unwrap();
+        let domains = sandbox
+            .sh(&format!("PATH={tools}:$PATH; resolvectl revert gossip0; {resolve_names}; resolvectl domain gossip0"))
+            .ok();
+        assert!(domains.ends_with("(gossip0): ~gossip.internal ~consul ~dc1.consul\n"), "{domains}");
+    }
 }
 
 /// Writes the configurations of name servers in front of gossipd, as `docs/discovery.md` shows them. Each listens on an address

@@ -115,15 +115,13 @@ impl Kept {
 
 struct Server {
     daemon: Arc<Daemon>,
-    /// In lower case.
-    domain: String,
     kept: Mutex<Option<Kept>>,
 }
 
 /// Serves until `stop`.
 pub(super) async fn serve(sockets: Sockets, daemon: Arc<Daemon>, mut stop: watch::Receiver<bool>) {
     let Sockets { udp, tcp } = sockets;
-    let server = Arc::new(Server { domain: daemon.settings.dns_domain.to_lowercase(), daemon, kept: Mutex::default() });
+    let server = Arc::new(Server { daemon, kept: Mutex::default() });
     tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
@@ -197,15 +195,22 @@ impl Server {
 
     async fn look_up(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let parsed = Query::parse(query)?;
-        let name = parsed.question().ok().and_then(|question| zone::relative(&question.name, &self.domain));
-        match self.zone(name.unwrap_or_default()).await {
+        let settings = &self.daemon.settings;
+        let asked = parsed.question().map_or("", |question| &question.name);
+        let domains = settings.dns_alt_domains.iter().chain([&settings.dns_domain]);
+        // One domain may lie within another: `dc1.consul` and `consul`.
+        let domain = domains.filter(|domain| zone::relative(asked, domain).is_some()).max_by_key(|domain| domain.len());
+        match self.zone(asked, domain.unwrap_or(&settings.dns_domain)).await {
             Some(zone) => zone.answer(query, transport, random()),
             None => zone::server_failure(query),
         }
     }
 
-    /// The current zone for a name without the domain; `None` if this node is in no cluster.
-    async fn zone(&self, name: &str) -> Option<Arc<Zone>> {
+    /// The current zone for a name; `None` if this node is in no cluster.
+    async fn zone(&self, name: &str, domain: &str) -> Option<Arc<Zone>> {
+        let relative = zone::relative(name, domain).unwrap_or_default();
+        // All names outside of the domains share one entry.
+        let name = if relative.is_empty() { "" } else { name };
         let membership = self.daemon.membership()?;
         // Read before the lists, so that a part from before the first sync never counts as complete.
         let (directory, is_partial) = (&membership.core.directory, !membership.is_complete());
@@ -219,11 +224,11 @@ impl Server {
             return kept;
         }
         let changes = *membership.event_log.changes().borrow();
-        let (shared, asked) = (Arc::clone(directory), name.to_owned());
+        let (shared, asked) = (Arc::clone(directory), relative.to_owned());
         let part = membership.core.query(move |node| Part::of(node, &lock(&shared), &asked)).await.ok()?;
         let serial = u32::try_from(changes & u64::from(u32::MAX)).unwrap_or_default();
         let zone = Zone::new(
-            &self.domain,
+            domain,
             serial,
             &part.hosts(),
             part.endpoints.iter().map(|(name, endpoint)| (name.owner, endpoint)),
