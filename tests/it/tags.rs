@@ -183,3 +183,11 @@ fn failing_check_is_no_finding_while_an_alternative_is_usable() {
     assert_eq!(report(&nodes[0]).registered.unwrap()[0].state, RegisteredState::Degraded);
     assert!(has_finding());
 }
+
+#[test]
+fn tag_of_consul_is_refused_with_the_option_that_takes_it() {
+    let node = start_cluster_on_fixed_ports(&["a"]).remove(0);
+    let add = |option| node.ctl(&["endpoint", "add", "web", "--port", "80", option, "traefik.enable=true"]);
+    add("--tag").fails(1, &["'--label KEY=VALUE'"]);
+    add("--label").ok();
+}

@@ -135,7 +135,12 @@ pub fn check_traffic_labels(labels: &Labels) -> Result<(), String> {
         (1..=TAG_BYTES_MAX).contains(&tag.len()) && has_ends && tag.bytes().all(is_inside)
     };
     match value(TAGS_LABEL).and_then(|text| text.split(',').find(|tag| !is_tag(tag))) {
-        Some(tag) => refused(TAGS_LABEL, tag, "names of 1 to 63 letters, digits and '-', with commas between them"),
+        Some(tag) => refused(
+            TAGS_LABEL,
+            tag,
+            "names of 1 to 63 letters, digits and '-', with commas between them; \
+             a tag of Consul such as traefik.enable=true is a label: use '--label KEY=VALUE', or the key 'labels' in a file",
+        ),
         None => Ok(()),
     }
 }
