@@ -524,3 +524,11 @@ fn add_and_update_say_on_stderr_that_nothing_has_changed() {
     }
     assert_eq!(said("node update --label-rm other --role manager one"), "one: unchanged\n");
 }
+
+#[test]
+fn timeout_behind_a_disabled_server_mentions_batches() {
+    let (nodes, _servers) = web_cluster(&["one", "two"]);
+    wait_for_output(&nodes[0], &["endpoint", "services"], "2/2");
+    nodes[0].ctl(&DISABLE).ok();
+    fails(&nodes[1], &with(&DISABLE, &["--timeout", "1s"]), &["one (disabled)", "in batches, as with 'serial: 1'"]);
+}

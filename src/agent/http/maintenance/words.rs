@@ -138,6 +138,9 @@ pub(super) fn cause(node: &Node, obstacle: &Obstacle) -> String {
     for (host, away) in others.iter().filter(|(_, away)| states.insert(*away)) {
         text = format!("{text}; {}", remedy(service, &shortage.need, host, *away));
     }
+    if states.contains(&Away::Disabled) || states.contains(&Away::Drained) {
+        text += "; if a tool such as Ansible runs each step on all hosts first, let it work in batches, as with 'serial: 1'";
+    }
     text
 }
 
