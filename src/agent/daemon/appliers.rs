@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use gossipd_client::api::{Problem, ProblemKind};
 use gossipd_core::node::{APPLIED_REPORT_TTL, Command, ServiceTag};
-use gossipd_core::traffic::Wanted;
+use gossipd_core::record::wanted::Wanted;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use gossipd_client::api::{Problem, ProblemKind, nearness};
 use gossipd_core::node::{Instant, Member, Node};
 use gossipd_core::record::network::{Endpoint, EndpointName, EndpointState, Protocol, PublishedPort};
+use gossipd_core::record::wanted::{Wanted, has_tag};
 use gossipd_core::record::{NodeId, RecordError};
 use gossipd_core::reserved::is_bookkeeping;
-use gossipd_core::traffic::{Offer, Wanted, has_tag};
+use gossipd_core::traffic::Offer;
 
 use super::references::{find_network, not_attached};
 use crate::agent::convert::streamed_member;

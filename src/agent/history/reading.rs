@@ -6,7 +6,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
 use gossipd_client::api::HistoryQuery;
-use gossipd_core::traffic::Wanted;
+use gossipd_core::record::wanted::Wanted;
 use serde::Deserialize;
 
 use super::entries::FORMAT;

@@ -12,9 +12,10 @@ use gossipd_client::api::{Member, Port, Problem, PrometheusQuery, PrometheusTarg
 use gossipd_core::node::Node;
 use gossipd_core::record::network::{Endpoint, Protocol};
 use gossipd_core::record::spec::{SpecEntry, SpecValue};
+use gossipd_core::record::wanted::Wanted;
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{SERVICES, TASK_LABEL, exported_labels};
-use gossipd_core::traffic::{Scraped, Wanted, own_first, scrape_targets};
+use gossipd_core::traffic::{Scraped, own_first, scrape_targets};
 
 use super::extract::{App, Json, Params, parse_list};
 use super::members::is_gone;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use gossipd_core::traffic::{Wanted, has_tag};
+use gossipd_core::record::wanted::{Wanted, has_tag};
 use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

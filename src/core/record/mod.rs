@@ -16,6 +16,7 @@ pub mod publish;
 pub mod spec;
 mod text;
 mod typed;
+pub mod wanted;
 mod words;
 
 pub use self::id::{ClusterId, NodeId, Version, base36_decode, base36_encode};

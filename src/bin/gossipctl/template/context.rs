@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use gossipd_core::record::wanted::Wanted;
 use gossipd_core::reserved::{HOSTS_LABEL, TASK_LABEL, exported_labels};
-use gossipd_core::traffic::{Scraped, Wanted, is_only_silent, scrape_targets};
+use gossipd_core::traffic::{Scraped, is_only_silent, scrape_targets};
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use gossipd_core::traffic::Wanted;
+use gossipd_core::record::wanted::Wanted;
 
 use crate::api::{Endpoint, EndpointFilter, ProblemKind};
 use crate::client::{Client, ClientError};
