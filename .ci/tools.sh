@@ -118,6 +118,11 @@ install_cron_and_sshd() {
   from_debian cron openssh-server
 }
 
+install_patroni_and_ansible() {
+  step "tools: Patroni and Ansible"
+  from_debian patroni python3-etcd python3-psycopg2 ansible-core
+}
+
 install_cargo_deb() {
   step "tools: cargo-deb"
   from_crates cargo-deb@3.8.0 --no-default-features
