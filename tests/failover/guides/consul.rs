@@ -132,5 +132,7 @@ fn playbook_moves_a_service_from_consul_and_changes_nothing_on_its_second_run() 
     println!("the move from Consul and a deploy: {} of {} requests have failed", failed.len(), answers.lines().count());
     assert!(failed.is_empty(), "{failed:#?}");
 
+    run(first, "rm /etc/systemd/resolved.conf.d/consul.conf; systemctl restart systemd-resolved");
+    wait_for_both(first, "getent hosts blue.web.service.consul");
     check_side_by_side(&fleet);
 }
