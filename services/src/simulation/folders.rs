@@ -447,3 +447,16 @@ fn services_that_have_shared_a_folder_find_it_under_new_names() {
         }
     });
 }
+
+#[test]
+fn update_that_adds_a_folder_takes_the_singleton_to_its_files() {
+    tell([3, 1], async |world, first| {
+        let mut without = db();
+        without["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
+        let (_, other, _) = world.start_db(&without).await;
+        world.lock().folder(other).rows.insert("from before".to_owned());
+        first.deploy(&db()).await.unwrap();
+        world.assert_runs_on(other).await;
+        world.assert_only_on(other);
+    });
+}

@@ -307,7 +307,12 @@ impl<'a> Planner<'a> {
         let is_astray = if service.has_homes() {
             self.is_outdated(task) && must_move() || self.is_displaced(task)
         } else {
-            matches!(self.home(task.slot), Home::Reading(nodes) if !nodes.contains(&task.node))
+            match self.home(task.slot) {
+                Home::Reading(nodes) => !nodes.contains(&task.node),
+                // The update adds a folder, which has files on another node.
+                Home::Found(node) => service.folders.first.is_some() && self.is_outdated(task) && *node != task.node,
+                _ => false,
+            }
         };
         self.runs_to_its_end(task) || view.may_keep(service, task.node) && !is_astray && !self.leaves_for_port(task)
     }
