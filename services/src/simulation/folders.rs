@@ -460,3 +460,24 @@ fn update_that_adds_a_folder_takes_the_singleton_to_its_files() {
         world.assert_only_on(other);
     });
 }
+
+#[test]
+fn first_start_waits_neither_for_a_folder_of_the_system_nor_for_a_removed_node() {
+    for (path, is_removed) in [("/tmp", false), (PATH, true)] {
+        tell([3, 1], async |world, first| {
+            for (n, machine) in world.lock().machines.iter_mut().enumerate() {
+                let rows = (n == 1).then(|| "from before".to_owned()).into_iter().collect();
+                let folder = Folder { kind: Kind::Local, rows, is_mounted: true, written_ms: 0 };
+                machine.dockerd.folders.insert(path.to_owned(), folder);
+            }
+            let mut service = db();
+            service["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"] = path.into();
+            world.begin(1, DRAIN);
+            first.deploy(&service).await.unwrap();
+            wait(5).await;
+            assert_eq!(world.places(DB).is_empty(), is_removed);
+            is_removed.then(|| world.destroy(1));
+            assert_ne!(world.place(DB).await, 1);
+        });
+    }
+}
