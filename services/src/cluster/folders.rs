@@ -7,7 +7,7 @@ use super::{ListedTask, Tables};
 use crate::model::document::Document;
 use crate::model::placement;
 use crate::model::protocol::{Rules, are_current};
-use crate::model::service::ServiceSpec;
+use crate::model::service::{Mode, ServiceSpec};
 use crate::model::volumes::folders::{SLOT, normal_path};
 use crate::model::volumes::known::Presence;
 use crate::planner::homes::folders::{Folders, Paths, Surroundings};
@@ -15,10 +15,10 @@ use crate::planner::homes::folders::{Folders, Paths, Surroundings};
 /// A service among the others.
 struct Around<'a>(&'a Tables, &'a Document);
 
-/// Whether a spec wants tasks that write to a path. One with a template may be any.
+/// Whether the tasks of a spec write to a path. One with a template may be any.
 fn writes(spec: &ServiceSpec, path: &str) -> bool {
     let is_meant = |source: &str| source.contains("{{") || normal_path(source) == normal_path(path);
-    !spec.is_job() && spec.wants_tasks() && spec.paths_of_first_slot().any(is_meant)
+    !spec.is_job() && spec.paths_of_first_slot().any(is_meant)
 }
 
 impl Surroundings for Around<'_> {
@@ -36,7 +36,8 @@ impl Surroundings for Around<'_> {
     }
 
     fn wants(&self, service: &str, path: &str) -> bool {
-        service != self.1.name && self.0.services.named(service).is_some_and(|other| writes(&other.spec, path))
+        service != self.1.name
+            && self.0.services.named(service).is_some_and(|other| other.spec.wants_tasks() && writes(&other.spec, path))
     }
 
     fn is_written(&self, node: NodeId, path: &str) -> bool {
@@ -51,11 +52,15 @@ impl Surroundings for Around<'_> {
     fn earlier_singletons(&self, path: &str, nodes: &[NodeId]) -> usize {
         let Self(tables, own) = self;
         let is_earlier = |other: &Document| {
-            (other.created_ms, &other.id) < (own.created_ms, &own.id)
+            other.spec.wants_tasks()
+                && (other.created_ms, &other.id) < (own.created_ms, &own.id)
                 && nodes.iter().any(|node| !tables.excludes(other, *node))
                 && tables.paths(&other.id, &other.spec).is_some_and(|paths| !paths.has_run())
         };
-        let singletons = tables.services.all().filter(|other| other.spec.is_singleton() && writes(&other.spec, path));
+        let singletons = tables
+            .services
+            .all()
+            .filter(|other| matches!(other.spec.mode, Mode::Replicated(..=1)) && writes(&other.spec, path));
         singletons.filter(|other| own.spec.is_job() || is_earlier(other)).count()
     }
 }

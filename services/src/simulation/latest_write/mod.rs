@@ -198,7 +198,8 @@ impl User {
             world.machines[machine].is_busy = true;
             world.writes().was_silent |= !matches!(fault, Fault::Availability(_));
             if matches!(fault, Fault::PowerCut | Fault::Crash) {
-                world.writes().originals.retain(|_, other| *other != machine);
+                let released = &mut world.writes().released[machine];
+                *released = Some(Instant::now()).max(*released);
             }
         }
         let loses_drive = self.store == Store::Drive && matches!(fault, Fault::PowerCut) && mount == 0;
@@ -243,8 +244,10 @@ impl User {
             }
         } else if let Some(line) = command_in(remedy, "move") {
             let run = async |line: &str| self.world.run_command(self.manager, &line.replace("NODE", &node)).await;
-            // The target has a copy of its own.
-            if run(line).await.is_err_and(|error| error.contains("choose another node")) {
+            let refusal = run(line).await.err().unwrap_or_default();
+            if refusal.contains("docker volume rm") {
+                self.world.lock().remove_volume(allowed, VOLUME);
+            } else if refusal.contains("choose another node") {
                 self.world.lock().writes().copies.insert(allowed);
                 let _ = run(command_in(remedy, "use").unwrap()).await;
             }
@@ -307,7 +310,6 @@ impl User {
         world.note("calm");
         world.writes().released.fill(None);
         world.writes().unfenced.clear();
-        world.writes().is_role_new = false;
     }
 }
 
@@ -377,6 +379,16 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
 #[ignore = "long"]
 fn single_replica_keeps_its_latest_write() {
     assert_lives((0..200, 12), live);
+}
+
+/// Lives that have found a fault: a folder that another name has moved, a job beside a resting database, and a writer whose previous spec
+/// could start elsewhere.
+#[test]
+#[ignore = "long"]
+fn lives_that_were_red_keep_the_latest_write() {
+    for seed in [450, 2_701_283, 2_701_449] {
+        assert_eq!(live(seed, 12).1, None, "{seed}");
+    }
 }
 
 /// Each of these faults was in gossipd 0.11.0.

@@ -44,7 +44,7 @@ pub(in crate::simulation) struct Writes {
     pub(super) served: BTreeSet<String>,
     /// A database has started on older files, as it may. No single write is the latest one any more.
     pub(super) has_forked: bool,
-    /// The role is new, so no agent can tell it from a renamed database.
+    /// The role has not run beside a database yet, so no agent can tell which of two new names should get the files.
     pub(super) is_role_new: bool,
     /// A stack file has had a second writer, or two databases have existed.
     pub(super) has_shared: bool,
@@ -188,6 +188,7 @@ impl World {
                 writes.copies.extend(before);
             }
             writes.copies.remove(&machine);
+            writes.is_role_new &= self.programs(ROLE).next().is_none();
         }
         self.writes = Some(writes);
     }

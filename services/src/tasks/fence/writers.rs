@@ -64,11 +64,15 @@ fn successors(tables: &Tables, task: &ListedTask) -> BTreeSet<NodeId> {
         return BTreeSet::new();
     }
 
-    let others = members().filter(|member| is_other(member));
+    let others = || members().filter(|member| is_other(member));
     match tables.services.with_id(&task.service_id) {
-        Some(document) => tables.planned(document, others).eligible,
+        Some(document) => {
+            // While its update has not ended, the slot can go on with the previous spec.
+            let former = tables.former(document).map(|(former, _)| tables.planned(&former, others()).eligible);
+            &tables.planned(document, others()).eligible | &former.unwrap_or_default()
+        }
         // A new service may have the same data.
-        None => others.map(|member| member.id).collect(),
+        None => others().map(|member| member.id).collect(),
     }
 }
 

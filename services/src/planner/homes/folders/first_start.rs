@@ -30,7 +30,7 @@ pub(crate) trait Surroundings {
     fn wants(&self, service: &str, path: &str) -> bool;
     /// Whether a live task of another service that wants it writes to a folder.
     fn is_written(&self, node: NodeId, path: &str) -> bool;
-    /// The older singletons that want a path, have no home, and could start on one of these nodes. For a job, each such singleton counts.
+    /// The older singletons that want a path, have no home, and could start on one of these nodes. For a job, all with that path count, even if they rest.
     fn earlier_singletons(&self, path: &str, nodes: &[NodeId]) -> usize;
 }
 
