@@ -5,8 +5,7 @@ use gossipd::record::{Availability, NodeId, Status};
 
 use super::{ListedTask, Tables};
 use crate::model::document::Document;
-use crate::model::placement;
-use crate::model::protocol::{Rules, are_current};
+use crate::model::protocol::Rules;
 use crate::model::service::{Mode, ServiceSpec};
 use crate::model::volumes::folders::{SLOT, normal_path};
 use crate::model::volumes::known::Presence;
@@ -69,8 +68,7 @@ impl Tables {
     /// None: the service has no paths that decide where it starts.
     pub(crate) fn paths<'a>(&'a self, id: &str, spec: &'a ServiceSpec) -> Option<Paths<'a>> {
         spec.paths_of_first_slot().next()?;
-        let members = self.members.iter().filter(|member| member.status != Status::Left);
-        Paths::new(&self.volumes.machines, id, spec, are_current(members.map(placement::agent)))
+        Paths::new(&self.volumes.machines, id, spec, self.has_current_agents())
     }
 
     pub(crate) fn folders(&self, document: &Document) -> Folders {

@@ -1,9 +1,18 @@
 //! Which rules for [singletons](crate::model::singleton) are in effect.
 
+use gossipd::record::Status;
+
 use super::Tables;
 use crate::model::document::Document;
+use crate::model::placement;
+use crate::model::protocol::are_current;
 
 impl Tables {
+    /// See [`are_current`].
+    pub(crate) fn has_current_agents(&self) -> bool {
+        are_current(self.members.iter().filter(|member| member.status != Status::Left).map(placement::agent))
+    }
+
     /// Whether the new task of an update starts before the old task on its node stops.
     pub(crate) fn starts_first(&self, document: &Document) -> bool {
         document.spec.starts_first(document.is_rollback) && !document.spec.is_updated_alone(document.is_rollback)

@@ -10,6 +10,7 @@ use super::story::{tell, wait};
 use super::trial::DRAIN;
 use super::{Shared, World};
 use crate::cli::volumes::table;
+use crate::host::clock::now_unix_ms;
 use crate::model::volumes::folders::Kind;
 
 pub(super) const PATH: &str = "/srv/db";
@@ -375,7 +376,7 @@ fn job_with_one_slot_follows_the_folder_of_a_singleton() {
 #[test]
 #[ignore = "slow"]
 fn former_home_counts_after_a_copy_or_a_forget_or_if_no_task_has_served_since() {
-    for way in ["copy", "forget", "no task has served"] {
+    for way in ["copy", "touch", "forget", "no task has served"] {
         tell([3, 3], async |world, _| {
             let (home, other, operator) = world.start_db(&db()).await;
             world.lock().machines[other].dockerd.fails_programs = way.starts_with("no");
@@ -392,6 +393,7 @@ fn former_home_counts_after_a_copy_or_a_forget_or_if_no_task_has_served_since() 
                 let advice = world.remedy(other, &format!("the files on node{home} are from before its move"));
                 match way {
                     "copy" => world.copy_folder(other, home),
+                    "touch" => world.lock().folder(home).written_ms = now_unix_ms(),
                     _ => _ = world.run_command(other, command_in(&advice, "forget").unwrap()).await.unwrap(),
                 }
             }

@@ -6,6 +6,7 @@ use super::folders::PATH;
 use super::operator::Operator;
 use super::story::{tell, wait};
 use crate::docker_api::http::Request;
+use crate::model::protocol::AGENT_NUMBER;
 use crate::model::volumes::folders::Kind;
 
 type Change = fn(&mut Value);
@@ -180,5 +181,15 @@ fn renamed_service_that_rests_cannot_come_back_beside_its_new_name() {
             first.scale(running, 0).await.unwrap();
             first.scale(resting, 1).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn twin_in_a_deploy_is_refused_beside_an_earlier_agent() {
+    tell([2, 2], async |world, first| {
+        world.change_members(|machine, member| member.services_agent = Some(AGENT_NUMBER - u16::from(machine == 1)));
+        first.deploy(&database("db", "data")).await.unwrap();
+        first.list_stack(false).await;
+        assert!(first.deploy(&database("postgres", "data")).await.unwrap_err().contains("a second writer"));
     });
 }

@@ -188,10 +188,10 @@ pub(super) fn judge(tables: &Tables, id: &str, next: &mut Checked, deploy: Deplo
 
     let running = before.filter(|before| before.spec.wants_tasks());
     let was_waiting = before.is_some_and(|before| before.spec.awaited_twin().is_some());
-    let may_wait = |other: &Document| {
-        was_waiting
-            || running.is_none() && deploy.is_some() && other.spec.membership.stack == next.spec.membership.stack
-    };
+    // A manager of 0.11.0 would end the wait with the next deploy.
+    let is_open = running.is_none() && deploy.is_some() && tables.has_current_agents();
+    let may_wait =
+        |other: &Document| was_waiting || is_open && other.spec.membership.stack == next.spec.membership.stack;
     let is_rival = |other: &Document| match before {
         None => true,
         Some(_) if Mutant::TwinsOnlyWhileRunning.is_active() && !was_waiting => false,

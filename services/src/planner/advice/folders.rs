@@ -33,7 +33,10 @@ impl Advice<'_> {
             Some(Cause::Excluded) if home.is_excluded => (
                 format!("waits for {name}, which does not meet the constraints, and has its folder {all}")
                     + &home.outdated.map_or_else(String::new, |node| {
-                        format!("; the files on {} are from before its move", self.machines.name(node))
+                        format!(
+                            "; the files on {} are from before its move; touch one of them if they are current",
+                            self.machines.name(node)
+                        )
                     }),
                 "scale the service to 0, and copy the folder to a node that meets them".to_owned(),
             ),
