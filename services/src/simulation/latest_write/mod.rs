@@ -345,6 +345,7 @@ fn live(seed: u64, steps: u32) -> (Vec<String>, Option<String>) {
         }
         // Data from before the cluster.
         if user.below(2) == 0 {
+            writes.holder = Some(holder);
             writes.write(&mut world.lock().machines[holder], store == Store::Drive);
             world.lock().machines[holder].dockerd.happened.volumes.notify_one();
         }
@@ -381,13 +382,13 @@ fn single_replica_keeps_its_latest_write() {
     assert_lives((0..200, 12), live);
 }
 
-/// Lives that have found a fault: a folder that another name has moved, a job beside a resting database, and a writer whose previous spec
-/// could start elsewhere.
+/// Lives that have found a fault: a folder that another name has moved, a job beside a resting database, a writer whose previous spec
+/// could start elsewhere, a rename before the first write, and a job beside an empty home.
 #[test]
 #[ignore = "long"]
 fn lives_that_were_red_keep_the_latest_write() {
-    for seed in [450, 2_701_283, 2_701_449] {
-        assert_eq!(live(seed, 12).1, None, "{seed}");
+    for (seed, steps) in [(450, 12), (2_701_283, 12), (2_701_449, 12), (2_704_573, 8), (2_704_693, 8)] {
+        assert_eq!(live(seed, steps).1, None, "{seed}");
     }
 }
 

@@ -49,7 +49,7 @@ pub(in crate::simulation) struct Writes {
     /// A stack file has had a second writer, or two databases have existed.
     pub(super) has_shared: bool,
     /// The machine of the latest write.
-    holder: Option<usize>,
+    pub(super) holder: Option<usize>,
     /// Machines with a copy of the folder on which no task has served.
     pub(super) copies: BTreeSet<usize>,
     /// A machine has been silent before the first write, so its files from before the cluster may be unknown.

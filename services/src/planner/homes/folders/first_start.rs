@@ -10,7 +10,7 @@ use gossipd::record::NodeId;
 
 use super::{FolderHome, Folders, Paths};
 use crate::model::mutants::Mutant;
-use crate::model::volumes::folders::{FolderUse, HostFolder, Kind, SLOT};
+use crate::model::volumes::folders::{FolderUse, HostFolder, SLOT};
 use crate::planner::homes::{Home, Nodes, Wait};
 use crate::planner::plan::{Service, View};
 
@@ -63,10 +63,7 @@ struct Draw<'a> {
 impl<'a> Paths<'a> {
     fn candidates(&self, source: &str, around: &dyn Surroundings) -> Vec<Candidate<'a>> {
         let counts = |(node, path, folder): &(NodeId, &String, &HostFolder)| {
-            let may_have_files =
-                folder.has_files || folder.is_missing || folder.uses.iter().any(|used| used.ended == 0);
-            folder.kind == Kind::Local
-                && may_have_files
+            (folder.is_kept() || folder.is_filled())
                 && around.is_listed(*node)
                 && !around.excludes(*node)
                 && !self.machines.is_folder_given_up(*node, path)
@@ -74,7 +71,7 @@ impl<'a> Paths<'a> {
         };
         let mut all = Vec::from_iter(self.everywhere(source).filter(counts));
         // Of two services with one path, only one may write files.
-        if all.iter().any(|(.., folder)| folder.is_kept() && folder.has_files) {
+        if all.iter().any(|(.., folder)| folder.has_files) {
             all.retain(|(.., folder)| folder.has_files || folder.is_missing);
         }
         all.sort_by_key(|(.., folder)| Reverse(folder.stamp()));
@@ -155,10 +152,15 @@ impl<'a> Paths<'a> {
             outdated: None,
             cache_label: self.cache_label(&[source]),
         };
+        let is_worth_a_wait = |Candidate { path, folder, .. }: &Candidate<'_>| {
+            let may_have_files =
+                folder.has_files || folder.is_missing || folder.uses.iter().any(|used| used.ended == 0);
+            is_alone && may_have_files && !OF_SYSTEM.contains(&path.as_str())
+        };
         let first = FirstStart {
             slot: if self.spec.is_job() { 0 } else { SLOT },
             path: source.clone(),
-            source: chosen.filter(|it| is_alone && !OF_SYSTEM.contains(&it.path.as_str())).map(home),
+            source: chosen.filter(is_worth_a_wait).map(home),
         };
         let preferred =
             chosen.filter(|it| around.is_ready(it.node) && !it.folder.is_missing).map_or(open, |it| vec![it]);
