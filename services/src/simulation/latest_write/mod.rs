@@ -404,6 +404,7 @@ fn known_faults_are_still_red() {
     for (seed, fault) in [
         (2_704_573, "a name returns to its empty home, and the next name has written elsewhere"),
         (2_707_212, "a job reads a volume that no service writes while the machine with the data is away"),
+        (2_708_650, "a job stops waiting for a folder when its database is renamed before its first start"),
     ] {
         assert!(live(seed, 8).1.is_some_and(|broken| broken.starts_with("older files")), "{fault}");
     }
