@@ -214,17 +214,27 @@ fn dead_server_stays_out_when_its_file_gets_a_check() {
 #[test]
 fn server_that_listens_for_ipv6_only_does_not_serve_an_ipv4_address() {
     let node = manager();
-    let mut server = Server::registered(&node, "web");
-    server.stop();
-    for (is_v6_only, expected) in [(true, "unhealthy"), (false, "enabled")] {
-        let Ok(socket) = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None) else {
-            return testkit::skip::skip("needs IPv6");
-        };
-        socket.set_only_v6(is_v6_only).unwrap();
-        socket.bind(&SocketAddr::from(([0; 16], server.addr.port())).into()).unwrap();
-        socket.listen(1).unwrap();
-        wait_for_state(&node, "web", expected);
-    }
+    let listen = |port: u16, is_v6_only: bool| {
+        let socket = socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::STREAM, None)?;
+        socket.set_only_v6(is_v6_only)?;
+        socket.bind(&SocketAddr::from(([0; 16], port)).into())?;
+        socket.listen(1).map(|()| socket)
+    };
+    // The kernel picks a port that no other test uses on any address.
+    let Ok(both) = listen(0, false) else { return testkit::skip::skip("needs IPv6") };
+    let addr = SocketAddr::from((node.ip, both.local_addr().unwrap().as_socket().unwrap().port()));
+    let server = Server { addr, listener: Some(both.into()) };
+    node.ctl(&["endpoint", "add", "web", "--port", &server.port(), "--wait"]).ok();
+    server.wait_until_watched(&node);
+    assert_eq!(state(&node, "web"), "enabled");
+
+    // The daemon does not see the gap between both servers.
+    node.signal(Signal::SIGSTOP);
+    drop(server);
+    // A child of another test holds the former socket between its fork and its exec.
+    let _only = wait_for("the port", || listen(addr.port(), true).map_err(|error| error.to_string()));
+    node.signal(Signal::SIGCONT);
+    wait_for_state(&node, "web", "unhealthy");
 }
 
 #[test]
