@@ -9,7 +9,7 @@ use super::clock::Clock;
 use super::plan::{Node, Task, Tasks};
 use super::turns::Turn;
 
-/// How long a stack has to be without a new service until it counts as complete, in milliseconds.
+/// How long a stack has to be without a new or removed service until it counts as complete, in milliseconds.
 const STACK_QUIET_MS: u64 = 2_000;
 
 /// Members that have not left, and when this node learned that they went down.
@@ -50,21 +50,29 @@ impl Nodes {
     }
 }
 
-/// When this node learned of the services of stacks. `docker stack deploy` creates them one by one.
+/// When this node learned that a service of a stack has come or gone.
+#[derive(Debug)]
+struct Change {
+    stack: String,
+    is_removal: bool,
+    since_ms: u64,
+}
+
+/// `docker stack deploy` removes and creates the services of a stack one by one.
 #[derive(Debug, Default)]
 pub(crate) struct Stacks {
     /// By the ids of the services.
-    seen_ms: BTreeMap<String, u64>,
+    changes: BTreeMap<String, Change>,
     /// The services that make their stacks grow.
     new: BTreeSet<String>,
-    /// The stacks that have got a service within [`STACK_QUIET_MS`]. Their first tasks with volumes wait for further services.
+    /// The stacks that have got or lost a service within [`STACK_QUIET_MS`]. Their first tasks with volumes wait for further services.
     pub(crate) growing: BTreeSet<String>,
 }
 
 impl Stacks {
     /// The ids of the services of stacks.
     pub(crate) fn services(&self) -> impl Iterator<Item = &String> {
-        self.seen_ms.keys()
+        self.changes.keys()
     }
 
     /// Takes the ids of the services that may have changed. `stack_of` returns the stack of a service that exists and has one.
@@ -77,14 +85,17 @@ impl Stacks {
         changed.append(&mut self.new);
         self.growing.clear();
         for id in changed {
-            let Some(stack) = stack_of(&id) else {
-                self.seen_ms.remove(&id);
-                continue;
-            };
-            if !clock.has_lasted(*self.seen_ms.entry(id.clone()).or_insert(clock.now_ms()), STACK_QUIET_MS) {
+            let (present, last) = (stack_of(&id), self.changes.remove(&id));
+            let Some(stack) = present.or(last.as_ref().map(|last| &last.stack)).cloned() else { continue };
+            let is_removal = present.is_none();
+            let since_ms = last.filter(|last| last.is_removal == is_removal).map_or(clock.now_ms(), |it| it.since_ms);
+            if !clock.has_lasted(since_ms, STACK_QUIET_MS) {
                 self.growing.insert(stack.clone());
-                self.new.insert(id);
+                self.new.insert(id.clone());
+            } else if is_removal {
+                continue;
             }
+            self.changes.insert(id, Change { stack, is_removal, since_ms });
         }
     }
 }
