@@ -1,13 +1,13 @@
 //! The readers of volumes that no service writes, such as certificates that an operator has put on some machines: the end of rule 3.
 //!
 //! Each copy of the name will do, so such a reader never waits. Each slot takes a copy that no other slot has, which spreads the replicas.
-//! Without a free copy, the slot starts anywhere.
+//! Without a free copy, the slot starts anywhere. Only a job with one slot follows a removed writer, which may be about to get a new name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
 
-use super::{Cause, Home, Nodes, Search};
+use super::{Cause, Home, Nodes, Search, Unread, Wait};
 use crate::model::task::{ServiceRef, State};
 use crate::model::volumes::state::CopyState;
 use crate::planner::plan::Task;
@@ -45,6 +45,11 @@ impl Offer {
 
 impl Search<'_> {
     pub(super) fn homes_without_writer(&self, slots: &[u32]) -> BTreeMap<u32, Home> {
+        if let [slot] = *slots
+            && let Some(home) = self.home_of_former_writer(slot)
+        {
+            return [(slot, home)].into();
+        }
         let offers: BTreeMap<_, _> = slots.iter().map(|slot| (*slot, self.offers(*slot))).collect();
         let mut taken = Taken::new();
         for (slot, offers) in &offers {
@@ -60,6 +65,26 @@ impl Search<'_> {
             homes.insert(*slot, home);
         }
         homes
+    }
+
+    /// For a job, such as a backup: the copy that a task has written last, if its machine is a member.
+    fn home_of_former_writer(&self, slot: u32) -> Option<Home> {
+        let has_begun = self.tasks.keys().any(|node| self.runs_on(slot, *node));
+        if self.service.job.is_none() || has_begun || !self.view.has_current_agents() {
+            return None;
+        }
+        let nodes = self.view.nodes.keys().filter(|node| self.meets(**node));
+        let places = nodes.flat_map(|node| self.volumes.read.iter().map(move |source| (*node, source)));
+        let uses = places.filter_map(|(node, source)| {
+            let name = self.name(source, slot, node);
+            let used = self.machines().home(node, &name)?.uses.iter().max_by_key(|used| used.stamp)?;
+            Some((used, node, source, name))
+        });
+        let (used, node, source, volume) = uses.max_by_key(|(used, node, ..)| (used.stamp, *node))?;
+
+        let Some(cause) = self.obstacle(node, std::slice::from_ref(&volume)) else { return Some(Home::Found(node)) };
+        let (writer, label) = (used.service.clone(), self.volumes.label_without(source));
+        Some(Home::Waits(Wait::Reader { writer, volume, label, why: Unread::At(node, cause) }))
     }
 
     /// The machines that have a copy or a task of a slot.

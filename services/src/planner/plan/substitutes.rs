@@ -18,7 +18,7 @@ pub(super) const PROVISIONAL: i32 = -1_000;
 const AGENT_LIMIT_MS: u64 = 300_000;
 
 impl View<'_> {
-    fn has_current_agents(&self) -> bool {
+    pub(crate) fn has_current_agents(&self) -> bool {
         are_current(self.nodes.values().map(|node| node.agent))
     }
 
