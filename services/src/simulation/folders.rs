@@ -465,7 +465,7 @@ fn update_that_adds_a_folder_takes_the_singleton_to_its_files() {
 
 #[test]
 fn first_start_waits_neither_for_a_folder_of_the_system_nor_for_a_removed_node() {
-    for (path, is_removed) in [("/tmp", false), (PATH, true)] {
+    for (path, is_removed) in [("/tmp", false), ("/var/log", false), (PATH, true)] {
         tell([3, 1], async |world, first| {
             for (n, machine) in world.lock().machines.iter_mut().enumerate() {
                 let rows = (n == 1).then(|| "from before".to_owned()).into_iter().collect();

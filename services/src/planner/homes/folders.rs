@@ -144,11 +144,27 @@ impl<'a> Paths<'a> {
         self.names.written.iter().any(|source| self.last(source).is_some())
     }
 
+    /// Its paths that are no caches, each with the folder in which the slot has its files.
+    fn own(&self) -> Vec<(&String, Option<LastUse<'a>>)> {
+        let counts =
+            |last: &LastUse<'_>| !self.spec.is_job() && !self.machines.is_folder_given_up(last.node, last.path);
+        let sources = self.names.written.iter().filter(|source| !self.spec.is_cache(source));
+        sources.map(|source| (source, self.last(source).filter(counts))).collect()
+    }
+
+    /// Whether the slot has ended without a file in these folders, and a later task has written files on another machine.
+    fn is_overtaken(&self, kept: &[(&String, LastUse<'a>)]) -> bool {
+        let is_empty = |last: &LastUse<'_>| !last.folder.has_files && !last.folder.is_missing;
+        let has_successor = |(source, last): &(&String, LastUse<'_>)| {
+            self.everywhere(source).any(|(.., folder)| folder.is_filled() && folder.stamp() > last.used.until_ms())
+        };
+        self.is_current && kept.iter().all(|(_, last)| is_empty(last)) && kept.iter().any(has_successor)
+    }
+
     /// The machine with its local folders, whatever the constraints say.
     pub(crate) fn home(&self) -> Option<NodeId> {
-        let lasts = self.names.written.iter().filter_map(|source| self.last(source));
-        let kept = lasts.filter(|it| it.folder.is_kept() && !self.machines.is_folder_given_up(it.node, it.path));
-        kept.max_by_key(|last| last.used.stamp).map(|last| last.node)
+        let kept = on_home(self.own());
+        kept.first().filter(|_| !self.is_overtaken(&kept)).map(|(_, last)| last.node)
     }
 
     /// Whether a machine has recorded that the service uses any of its paths.
@@ -181,26 +197,26 @@ impl<'a> Paths<'a> {
         if self.spec.has_shared_volumes() {
             return Folders::default();
         }
-        let lasts = Vec::from_iter(self.names.written.iter().map(|source| (source, self.last(source))));
-        let is_local = |last: &LastUse<'_>| matches!(last.folder.kind, Kind::Local | Kind::NoFolder);
-        let are_local = lasts.iter().all(|(_, last)| last.as_ref().is_some_and(is_local));
+        let is_local = |last: LastUse<'_>| matches!(last.folder.kind, Kind::Local | Kind::NoFolder);
+        let are_local = self.names.written.iter().all(|source| self.last(source).is_some_and(is_local));
 
-        let (mut kept, mut open, mut off_drive) = (Vec::new(), Vec::new(), None);
-        for (source, last) in lasts.into_iter().filter(|(source, _)| !self.spec.is_cache(source)) {
-            match last.filter(|last| !self.spec.is_job() && !self.machines.is_folder_given_up(last.node, last.path)) {
-                None => open.push(source),
-                Some(last) if last.folder.kind == Kind::Local => kept.push((source, last)),
-                Some(last) if last.folder.has_files => off_drive = Some((last.node, last.path.to_owned())),
-                Some(_) => {}
-            }
-        }
-        let Some(node) = kept.iter().max_by_key(|(_, last)| last.used.stamp).map(|(_, last)| last.node) else {
+        let own = self.own();
+        let mut lasts = own.iter().filter_map(|(_, last)| last.as_ref());
+        let off_drive = lasts.rfind(|last| last.folder.kind != Kind::Local && last.folder.has_files);
+        let off_drive = off_drive.map(|last| (last.node, last.path.to_owned()));
+        let open = Vec::from_iter(own.iter().filter(|(_, last)| last.is_none()).map(|(source, _)| *source));
+        let kept = on_home(own);
+        let Some(node) = kept.first().map(|(_, last)| last.node) else {
             let may_follow = self.spec.is_job() && !open.is_empty();
             return Folders { are_local, off_drive, may_follow, ..self.without_home(&open, around) };
         };
 
-        kept.retain(|(_, last)| last.node == node);
         let sources: Vec<_> = kept.iter().map(|(source, _)| *source).collect();
+        // An empty home gives way only to a folder that a new service would take.
+        let anew = self.is_overtaken(&kept).then(|| self.without_home(&sources, around));
+        if let Some(anew) = anew.filter(|anew| !anew.preferred.is_empty()) {
+            return Folders { are_local, off_drive, ..anew };
+        }
         let others = Vec::from_iter(self.filled(&sources).into_iter().filter(|(other, _)| *other != node));
         let home = FolderHome {
             node,
@@ -212,6 +228,15 @@ impl<'a> Paths<'a> {
         };
         Folders { home: Some(home), are_local, off_drive, ..Folders::default() }
     }
+}
+
+/// Of the folders of a slot, the local ones on the machine where it has run last.
+fn on_home<'s, 'a>(own: Vec<(&'s String, Option<LastUse<'a>>)>) -> Vec<(&'s String, LastUse<'a>)> {
+    let mut kept = Vec::from_iter(own.into_iter().filter_map(|(source, last)| Some((source, last?))));
+    kept.retain(|(_, last)| last.folder.kind == Kind::Local);
+    let node = kept.iter().max_by_key(|(_, last)| last.used.stamp).map(|(_, last)| last.node);
+    kept.retain(|(_, last)| Some(last.node) == node);
+    kept
 }
 
 impl Folders {

@@ -387,26 +387,19 @@ fn single_replica_keeps_its_latest_write() {
     assert_lives((0..200, 12), live);
 }
 
-/// Lives that have found a fault: a folder that another name has moved, a job beside a resting database, a writer whose previous spec
-/// could start elsewhere, and a job beside an empty home.
 #[test]
 #[ignore = "long"]
 fn lives_that_were_red_keep_the_latest_write() {
-    for (seed, steps) in [(450, 12), (2_701_283, 12), (2_701_449, 12), (2_704_693, 8)] {
-        assert_eq!(live(seed, steps).1, None, "{seed}");
-    }
-}
-
-/// The faults that are left, as `docs/volume-rules.md` describes them. A cure moves its seed to the test above.
-#[test]
-#[ignore = "long"]
-fn known_faults_are_still_red() {
-    for (seed, fault) in [
-        (2_704_573, "a name returns to its empty home, and the next name has written elsewhere"),
-        (2_707_212, "a job reads a volume that no service writes while the machine with the data is away"),
-        (2_708_650, "a job stops waiting for a folder when its database is renamed before its first start"),
+    for (seed, steps, story) in [
+        (450, 12, "another name has moved the folder"),
+        (2_701_283, 12, "a job starts beside a resting database"),
+        (2_701_449, 12, "the previous spec of a writer could start elsewhere"),
+        (2_704_693, 8, "a job starts beside an empty home"),
+        (2_704_573, 8, "a name returns to its empty home, and the next name has written elsewhere"),
+        (2_707_212, 8, "a job reads a volume that no service writes while the machine with the data is away"),
+        (2_708_650, 8, "a job waits for a folder, and its database is renamed before its first start"),
     ] {
-        assert!(live(seed, 8).1.is_some_and(|broken| broken.starts_with("older files")), "{fault}");
+        assert_eq!(live(seed, steps).1, None, "{story}");
     }
 }
 
