@@ -79,7 +79,9 @@ impl Spec {
         };
         // The order counts: the last CA is the new CA, also for nodes that get this list with their certificates.
         let is_later = |ca: &&[u8]| after(latest).any(|later| later == *ca);
-        let (later, earlier): (Vec<_>, Vec<_>) = after(base).filter(is_awaited).partition(is_later);
+        // The last process may have dropped the base, and ended before it had stored that step.
+        let first = if self.anchors.certificates().any(|ca| ca == base) { base } else { latest };
+        let (later, earlier): (Vec<_>, Vec<_>) = after(first).filter(is_awaited).partition(is_later);
         let others = cas.introduced.iter().map(Vec::as_slice).filter(|ca| *ca != base);
         let wanted: Vec<_> = std::iter::once(base).chain(earlier).chain(others).chain(later).collect();
         // An entry with a malformed certificate changes nothing.
