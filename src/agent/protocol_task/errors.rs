@@ -79,7 +79,9 @@ impl From<SpecError> for Problem {
             }
             SpecError::Refused(Refused::Invalid(_)) => ProblemKind::BadRequest,
             SpecError::Refused(Refused::Unknown(_) | Refused::Removed(_)) => ProblemKind::NotFound,
-            SpecError::Refused(Refused::LastManager(_) | Refused::Labels(_) | Refused::Blocked(_) | Refused::Full)
+            SpecError::Refused(
+                Refused::LastManager(_) | Refused::Labels(_) | Refused::Blocked(_) | Refused::Full | Refused::Muted,
+            )
             | SpecError::Superseded(_)
             | SpecError::Store(StoreError::Busy) => ProblemKind::Conflict,
             SpecError::Store(StoreError::Disk(_)) | SpecError::Stopped(_) => ProblemKind::Internal,

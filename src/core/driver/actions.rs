@@ -82,7 +82,7 @@ pub enum Action<R: Requesters> {
     SpecsStored {
         /// Who waits for it.
         operator: R::Operator,
-        /// The entries, which are on the disk and in force.
+        /// The entries, which are on the disk and in force, unless they are void or a later entry has replaced them.
         outcome: Result<Vec<SignedSpec>, StoreError>,
     },
     /// A lease whose connection is open has lost its last endpoint: see [`Driver::holds`](super::Driver::holds).

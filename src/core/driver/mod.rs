@@ -380,6 +380,10 @@ impl<R: Requesters> Driver<R> {
         }
 
         self.actions.extend(self.gate.next_write(now.mono).map(Action::StoreGeneration));
+        for PendingSpecs { operator, specs } in self.queue.take_void_specs(|signed| self.node.is_void(signed)) {
+            // The caller asks the node whether they are in force.
+            self.actions.push_back(Action::SpecsStored { operator, outcome: Ok(specs) });
+        }
         self.actions.extend(self.queue.next_batch(now.mono, self.node.owes_acks(now)).map(Action::Store));
         if !self.is_boot_stored && !self.node.is_disk_behind() {
             self.is_boot_stored = true;

@@ -3,6 +3,8 @@
 //! - Spec entries of other nodes: only the newest one of each slot is written, after [`LINGER`] unless a member waits for it. This node
 //!   acknowledges it after the write.
 //! - Own spec entries and endpoints: they take effect only after the write. `node::endpoints::draft` has the exceptions.
+//! - An own entry that is void must not replace a valid one on the disk. So a change of roles ends its batch, and later entries are
+//!   judged again before theirs ([`WriteQueue::take_void_specs`]).
 //! - After a failed write there is one attempt every second until the disk accepts a write, even if nothing else waits.
 //!   So the finding `storage` ends by itself.
 //! - The node tells the other nodes while its disk refuses writes ([`WriteQueue::take_news`]).
@@ -14,7 +16,8 @@ use std::time::Duration;
 use super::actions::{Batch, InSlot, Requesters};
 use super::leases::{Claim, OwnEndpoint};
 use crate::node::Instant;
-use crate::record::Version;
+use crate::record::spec::SpecValue;
+use crate::record::{Role, Version};
 use crate::wire::endpoint_delta::{Delta, VersionRef};
 use crate::wire::signed_spec::SignedSpec;
 
@@ -41,6 +44,13 @@ pub(super) struct PendingWrite<R: Requesters> {
 pub(super) struct PendingSpecs<R: Requesters> {
     pub operator: R::Operator,
     pub specs: Vec<SignedSpec>,
+}
+
+impl<R: Requesters> PendingSpecs<R> {
+    fn takes_rights(&self) -> bool {
+        let mut entries = self.specs.iter().filter_map(|signed| signed.entry().ok());
+        entries.any(|entry| matches!(entry.value, SpecValue::Role(Role::Worker) | SpecValue::Removed))
+    }
 }
 
 /// The changes of one transaction, and who waits for them.
@@ -109,7 +119,10 @@ impl<R: Requesters> WriteQueue<R> {
 
     /// Stores another node's spec entry in `slot`, or deletes the one in it.
     pub(super) fn store_spec(&mut self, now: Instant, slot: u64, new: InSlot<Arc<SignedSpec>>) {
-        if self.waiting.specs.is_empty() {
+        if self.has_own_spec(slot) {
+            // The disk may have an own entry that has become void during its write.
+            self.linger_until = now;
+        } else if self.waiting.specs.is_empty() {
             self.linger_until = now + LINGER;
         }
         self.waiting.specs.insert(slot, new);
@@ -136,6 +149,14 @@ impl<R: Requesters> WriteQueue<R> {
         }
         self.waiting.own_specs.push(specs);
         None
+    }
+
+    /// Takes out the changes of operators that need no write any more.
+    pub(super) fn take_void_specs(&mut self, is_void: impl Fn(&SignedSpec) -> bool) -> Vec<PendingSpecs<R>> {
+        if self.storing.is_some() {
+            return Vec::new();
+        }
+        self.waiting.own_specs.extract_if(.., |pending| pending.specs.iter().any(&is_void)).collect()
     }
 
     pub(super) fn store_delta(&mut self, delta: Arc<Delta>, history: Vec<Version>) {
@@ -194,7 +215,12 @@ impl<R: Requesters> WriteQueue<R> {
             return None;
         }
         self.just_stored.clear();
-        let changes = std::mem::replace(&mut self.waiting, Changes::new());
+        let mut changes = std::mem::replace(&mut self.waiting, Changes::new());
+        if let [earlier @ .., _] = changes.own_specs.as_slice()
+            && let Some(last) = earlier.iter().position(PendingSpecs::takes_rights)
+        {
+            self.waiting.own_specs = changes.own_specs.split_off(last + 1);
+        }
         Some(self.storing.insert(changes).batch())
     }
 

@@ -94,6 +94,11 @@ impl Node {
         self.detector.health().report()
     }
 
+    /// Whether a demotion or removal has made an entry void since this node has signed it.
+    pub(crate) fn is_void(&self, signed: &SignedSpec) -> bool {
+        self.spec.is_void(signed)
+    }
+
     /// Whether this node is silent, because another process has its id.
     pub const fn is_muted(&self) -> bool {
         self.core.phase.is_muted()

@@ -49,7 +49,7 @@ use self::replaced::Replaced;
 use self::store::{EntryChange, Outcome, SPECS_MAX, SpecStore, StoredSpec};
 use super::cause::Cause;
 use super::config::Config;
-use super::context::{Context, RpcPurpose};
+use super::context::{Context, Phase, RpcPurpose};
 use super::events::{Effect, Event, LoadedSpec, Peer};
 use super::members::broadcast_queue::BroadcastQueue;
 use super::members::member_list::MemberList;
@@ -100,6 +100,11 @@ pub enum SpecChangeError {
         "this node has no rights of a manager, as no remaining manager has admitted it; run 'gossipctl join-token manager' on a manager, and here the command that it prints"
     )]
     NotAdmitted,
+    /// This node has yielded its id, and sends nothing.
+    #[error(
+        "another machine runs with this node's identity, so no member would get this change; make it on another manager, and see 'gossipctl status'"
+    )]
+    Muted,
     /// A worker may only pause or drain itself.
     #[error("this node is a worker: it may pause or drain itself, and only a manager makes it active again")]
     WorkerMayOnlyPause,
@@ -346,6 +351,9 @@ impl Spec {
         mut managers: Vec<NodeId>,
         changes: Vec<SpecChange>,
     ) -> Result<Vec<SignedSpec>, SpecChangeError> {
+        if matches!(core.phase, Phase::Muted { .. }) {
+            return Err(SpecChangeError::Muted);
+        }
         let mut entries = Vec::with_capacity(changes.len());
         for SpecChange { subject, value, reason, deadline_ms } in changes {
             let at = self.next_time(core, now, &SpecKey { subject, field: value.field() })?;
@@ -420,6 +428,14 @@ impl Spec {
         }
         // The entry is later than all that it could conflict with.
         if store.has_room_for(&entry.slot()) { Ok(()) } else { Err(SpecChangeError::Full) }
+    }
+
+    /// Whether a demotion or removal has made an entry void since this node has signed it.
+    pub(super) fn is_void(&self, signed: &SignedSpec) -> bool {
+        let is_refused = |entry: SpecEntry| {
+            self.verify_own(signed, &entry).is_ok_and(|(certified, _)| !self.store.may_store(certified, &entry))
+        };
+        self.store.was_revoked(self.credential.certified().id) && signed.entry().is_ok_and(is_refused)
     }
 
     /// The first of these entries, all made here, that is not in force. An entry counts as in force if another manager

@@ -492,6 +492,11 @@ impl SpecStore {
         }
     }
 
+    /// Whether a node has ever been demoted or removed.
+    pub(in crate::node) fn was_revoked(&self, node: NodeId) -> bool {
+        self.permissions.revocations.contains_key(&node)
+    }
+
     /// Whether the signer is permitted to make this entry.
     pub(in crate::node) fn permits(&self, certified: Certified, spec: &SpecEntry) -> bool {
         self.permissions.permits(certified, spec)
