@@ -215,14 +215,14 @@ fn sweep_refuses_a_known_fault_that_is_no_plan() {
 }
 
 /// The plans in a folder of `sim/tests`, by name. Git keeps no empty folder.
-fn plan_files(folder: &str) -> Vec<PathBuf> {
+pub(crate) fn plan_files(folder: &str) -> Vec<PathBuf> {
     let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder));
     let mut paths: Vec<_> = files.into_iter().flatten().map(|file| file.unwrap().path()).collect();
     paths.sort();
     paths
 }
 
-fn run_file(path: &Path) -> Outcome {
+pub(crate) fn run_file(path: &Path) -> Outcome {
     run_plan(&Plan::from_toml(&std::fs::read_to_string(path).unwrap()).unwrap())
 }
 

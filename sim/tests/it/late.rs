@@ -3,8 +3,8 @@
 use std::num::NonZeroU64;
 
 use gossip_sim::results::outcome::{Outcome, Verdict};
+use gossip_sim::scenario::Scenario;
 use gossip_sim::scenario::plan::Link;
-use gossip_sim::scenario::{Scenario, catalogue};
 use gossip_sim::{HostId, Setup, World, run_plan};
 use gossipd::node::Config;
 use gossipd::record::Status;
@@ -342,13 +342,6 @@ fn node_whose_disk_takes_no_writes_returns_and_writes_when_the_disk_does() {
         assert!((7 * SECOND..9 * SECOND).contains(&returned.at_us), "{kind}: {returned:?}");
         assert_eq!(outcome.figures["writes"], writes, "{kind}");
     }
-}
-
-/// With this seed, a node writes an endpoint and leaves its network while its disk is stalled.
-#[test]
-#[ignore = "long"]
-fn writes_that_have_waited_for_a_disk_are_judged_in_their_order() {
-    assert_eq!(run_plan(&catalogue::plan("S46@5", 11_901_082).unwrap()).verdict, Verdict::Passed);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use gossip_sim::results::outcome::Verdict;
 use gossip_sim::scenario::catalogue;
 use gossip_sim::scenario::plan::{Disk, SpecSetting};
 use gossip_sim::shrink::shrink;
@@ -233,12 +232,4 @@ fn spec_survives_clock_jumps_and_is_replaced_by_the_next_one() {
         assert!(all_list(&world, hosts[2], Some(to)), "{by}");
     }
     assert_sound(&mut world);
-}
-
-/// With this seed, a manager with an old disk gets spec entries from a new node, and the tables of a network from a node with more entries.
-#[test]
-#[ignore = "long"]
-fn node_joins_with_the_peer_whose_spec_entries_it_has_although_another_gives_it_tables() {
-    let plan = Plan { costs: None, ..catalogue::plan("S46@5", 1_500_005).unwrap() };
-    assert_eq!(run_plan(&plan).verdict, Verdict::Passed);
 }

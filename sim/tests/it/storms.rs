@@ -3,7 +3,7 @@
 
 use gossip_sim::results::outcome::Verdict;
 use gossip_sim::scenario::Scenario;
-use gossip_sim::{Plan, Setup, World, run_plan};
+use gossip_sim::{Setup, World, run_plan};
 use gossipd::node::PacketKind;
 use gossipd::record::Status;
 
@@ -111,13 +111,8 @@ fn few_nodes_check_a_killed_process() {
 #[test]
 #[ignore = "long"]
 fn former_message_storms_do_not_occur() {
-    // These storms were in one data centre, without costs. A scenario with delays of its own gets no regions.
-    let text = format!("{}\n[network]\nlatency_us = [[250]]\n", include_str!("../../scenarios/S46-random-faults.toml"));
-    let scenario = Scenario::parse(&text.replace("founders = true\nturnover = true", "")).unwrap();
-    for seed in [14, 88, 99, 218] {
-        let plan = Plan { costs: None, ..scenario.plan("16", seed).unwrap() };
-        let outcome = run_plan(&plan);
-        assert_eq!(outcome.verdict, Verdict::Passed, "seed {seed}");
+    for path in crate::hunt::plan_files("storms") {
+        assert_eq!(crate::hunt::run_file(&path).verdict, Verdict::Passed, "{}", path.display());
     }
 }
 
