@@ -19,7 +19,6 @@ use crate::scenario::write_workload::WriteKind;
 use crate::world::host::{BUFFER_BYTES, HostFault, HostId};
 use crate::world::named_services::NamedServices;
 use crate::world::promises::LOOK_US;
-use crate::world::requests::RequestMeter;
 use crate::world::rng::RngStreams;
 use crate::world::{Logs, Sent, Setup, World};
 
@@ -77,7 +76,6 @@ pub(crate) struct Run {
     rngs: Vec<ChaCha12Rng>,
     /// Traffic and inputs at the end of the last second.
     last_second: (Sent, u64),
-    request_meter: RequestMeter,
     named_services: NamedServices,
     /// The index of a fault, and a time in which it was on.
     periods: Vec<(usize, Range<u64>)>,
@@ -223,7 +221,6 @@ impl Run {
             overlaps: Overlaps::default(),
             rngs: Vec::new(),
             last_second: (Sent::default(), 0),
-            request_meter: RequestMeter::default(),
             measured: Measurements::default(),
             is_recovering: false,
         };
@@ -279,9 +276,6 @@ impl Run {
 
     fn measure_before(&mut self, until_us: u64) {
         let plan = &*self.plan;
-        if plan.instances.is_empty() {
-            return self.request_meter.measure_before(until_us, plan, &mut self.world, &mut self.measured.requests);
-        }
         while self.named_services.is_due_before(until_us) {
             let period =
                 |(n, time): &(usize, Range<u64>)| Some(Period { fault: plan.faults.get(*n)?, time: time.clone() });
@@ -635,7 +629,6 @@ impl Run {
 
     fn stop_nodes(&mut self, fault: &Fault) {
         for host in ids(&fault.hosts) {
-            self.request_meter.note_stop(&self.world, host, &fault.what);
             if !self.world.is_running(host) && self.overlaps.of(host, Part::Process).count() > 1 {
                 self.keep_away(host);
             }
@@ -697,7 +690,6 @@ impl Run {
         self.world.log_event(|| events::write(&self.plan, load, turn));
         for host in ids(&load.writers(turn)) {
             let write = load.write(RngStreams::new(self.plan.seed), turn, host, self.world.addr(host).ip());
-            self.request_meter.note_write(host, &write);
             match load.what {
                 WriteKind::Mixed { waits, .. } => self.world.write_as_program(host, load.id, waits, write),
                 _ => self.world.write(host, load.id, write),
@@ -748,9 +740,7 @@ impl Run {
     /// The outcome up to now. Bounds and the agreement after the faults have a meaning at the end only.
     pub(crate) fn outcome(&self) -> Outcome {
         let mut measured = self.measured.clone();
-        if !self.plan.instances.is_empty() {
-            (measured.services, measured.requests) = self.named_services.clients.results();
-        }
+        (measured.services, measured.requests) = self.named_services.clients.results();
         metrics::conclude(&self.plan, &self.world, measured)
     }
 

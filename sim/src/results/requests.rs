@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use gossipd::record::NodeId;
-use gossipd::record::near::Nearness;
-
 use super::outcome::{Region, Requests};
-use crate::scenario::nodes::Location;
-use crate::scenario::plan::{PPM, Plan};
+use crate::scenario::plan::Plan;
 
-/// Requests are measured from this time, when the cluster has formed.
+/// Requests to tasks without a name are measured from this time, when the cluster has formed.
 pub const REQUESTS_FROM_US: u64 = 4_000_000;
 
 /// Time between two measurements, in a run of any length.
@@ -21,26 +17,6 @@ const UNDISTURBED_PPM: u64 = 990_000;
 /// Disturbances with a shorter pause between them count as one.
 const PAUSE_US: u64 = 3_000_000;
 
-/// The share of requests that succeed, in parts per million, if each goes to a random endpoint of these. `answers`:
-/// whether each endpoint would answer.
-pub fn successful_ppm(answers: impl Iterator<Item = bool>) -> u32 {
-    let (all, reached) = answers.fold((0_u64, 0_u64), |(all, reached), answer| (all + 1, reached + u64::from(answer)));
-    (reached * u64::from(PPM)).checked_div(all).and_then(|ppm| u32::try_from(ppm).ok()).unwrap_or_default()
-}
-
-/// Whether the client on a host uses each of its usable endpoints, by the rule of gossipd's DNS and proxies. `owners`: the host of each
-/// endpoint. `unreached`: the hosts that the client's node does not reach itself.
-pub(crate) fn are_used(plan: &Plan, client: usize, owners: &[usize], unreached: &[usize]) -> Vec<bool> {
-    let id = |host: &usize| NodeId::from_bytes((*host as u128).to_be_bytes());
-    let locations: Vec<_> = (0..plan.hosts.len()).map(|host| plan.location(host)).collect();
-    let place = |host: usize| locations.get(host).map(Location::place).unwrap_or_default();
-    let nearness = Nearness::new(id(&client), place(client), owners.iter().map(|host| (id(host), place(*host))));
-    let labels = plan.preference_labels();
-    let endpoints = owners.iter().map(|host| (id(host), &labels));
-    let priorities = nearness.with_unreached(unreached.iter().map(id)).priorities(endpoints);
-    priorities.into_iter().map(|priority| priority == 0).collect()
-}
-
 impl Requests {
     /// The mean of the clients in each region. `clients`: hosts and their shares.
     pub fn of_clients(plan: &Plan, at_us: u64, clients: impl Iterator<Item = (usize, u32)>) -> Self {
@@ -51,15 +27,6 @@ impl Requests {
         }
         let mean = |(sum, count): (u64, u64)| sum.checked_div(count).and_then(|ppm| u32::try_from(ppm).ok());
         Self { at_us, ppm: all.into_iter().map(mean).collect() }
-    }
-
-    /// Adds the measurement to the samples if it differs from the last one, or if the plan wants a further sample.
-    pub fn record(self, plan: &Plan, samples: &mut Vec<Self>) {
-        let is_at_end = self.at_us + MEASURE_US > plan.span_us;
-        let repeats = |last: &Self| last.ppm == self.ppm && self.at_us < last.at_us + plan.sample_us;
-        if is_at_end || !samples.last().is_some_and(repeats) {
-            samples.push(self);
-        }
     }
 }
 

@@ -1,17 +1,17 @@
-//! The requests for named services: which instances a client uses, and what the failed requests amount to.
+//! The requests for services: which instances a client uses, and what the failed requests amount to.
 //!
 //! Clients ask for each service and for each tag, and choose as the daemon's DNS does. Simulated and real runs differ only in where
-//! the [`Listing`] of a node comes from.
+//! the [`Listing`] of a node comes from. In a file without `[[service]]`, all tasks are one service, which grows as they appear.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gossipd::record::NodeId;
-use gossipd::record::near::{Nearness, tags, weight};
+use gossipd::record::near::{Nearness, min_usable, tags, weight};
 use gossipd_core::traffic::{Offer, own_first};
 
 use super::outcome::{Region, Requests, ServiceRequests};
 use super::requests::with_lengths;
-use crate::scenario::instances::Instance;
+use crate::scenario::instances::{Instance, UNNAMED};
 use crate::scenario::nodes::Location;
 use crate::scenario::plan::{PPM, Plan};
 
@@ -28,6 +28,8 @@ pub struct Question {
     pub name: String,
     /// `db`.
     pub service: String,
+    /// The service fails all requests while a client reaches fewer of its nodes.
+    pub min_usable: Option<u16>,
     /// The matching instances, by their indices.
     instances: Vec<usize>,
 }
@@ -38,6 +40,11 @@ impl Question {
         self.name != self.service
     }
 
+    /// The hosts of its instances.
+    pub fn hosts(&self, instances: &[Instance]) -> BTreeSet<usize> {
+        self.instances.iter().filter_map(|n| Some(instances.get(*n)?.host)).collect()
+    }
+
     /// Each service in the order of the file, followed by its tags. As in DNS, a service with the whole name hides a tag.
     pub fn all(instances: &[Instance]) -> Vec<Self> {
         let mut first: BTreeMap<&str, usize> = BTreeMap::new();
@@ -46,8 +53,10 @@ impl Question {
             let place = *first.entry(service).or_insert(n);
             for tag in std::iter::once(None).chain(tags(labels).map(Some)) {
                 let name = tag.map_or_else(|| service.clone(), |tag| format!("{tag}.{service}"));
-                let new = Self { name, service: service.clone(), instances: Vec::new() };
-                matching.entry((place, tag)).or_insert(new).instances.push(n);
+                let new = Self { name, service: service.clone(), min_usable: None, instances: Vec::new() };
+                let question = matching.entry((place, tag)).or_insert(new);
+                question.instances.push(n);
+                question.min_usable = question.min_usable.max(min_usable(labels).filter(|_| tag.is_none()));
             }
         }
         matching
@@ -75,9 +84,10 @@ pub struct Answers(Vec<Vec<usize>>);
 /// The clients of a run, and what they have seen so far.
 #[derive(Debug, Clone, Default)]
 pub struct Clients {
+    instances: Vec<Instance>,
     questions: Vec<Question>,
     locations: Vec<Location>,
-    /// A row for each question.
+    /// A row for each question with a name.
     services: Vec<ServiceRequests>,
     /// The mean over all services.
     requests: Vec<Requests>,
@@ -97,26 +107,34 @@ impl Clients {
             requests: Vec::new(),
         };
         let services = questions.iter().map(row).collect();
-        let hosts = if questions.is_empty() { 0 } else { plan.hosts.len() };
-        Self {
-            questions,
-            locations: (0..hosts).map(|host| plan.location(host)).collect(),
-            services,
-            requests: Vec::new(),
+        let locations = (0..plan.hosts.len()).map(|host| plan.location(host)).collect();
+        Self { instances: plan.instances.clone(), questions, locations, services, requests: Vec::new() }
+    }
+
+    /// Adds a task of a file without `[[service]]`. Returns its index.
+    pub fn add_task(&mut self, host: usize, labels: BTreeMap<String, String>) -> usize {
+        let n = self.instances.len();
+        self.instances.push(Instance::unnamed(host, labels));
+        match self.questions.first_mut() {
+            Some(question) => question.instances.push(n),
+            None => {
+                let (name, service) = (UNNAMED.to_owned(), UNNAMED.to_owned());
+                self.questions.push(Question { name, service, min_usable: None, instances: vec![n] });
+            }
         }
+        n
     }
 
     /// The answers of the node on `client`.
-    pub fn answers(&self, plan: &Plan, client: usize, listing: &Listing) -> Answers {
+    pub fn answers(&self, client: usize, listing: &Listing) -> Answers {
         let id = |host: usize| NodeId::from_bytes((host as u128).to_be_bytes());
-        let place = |host: usize| self.locations.get(host).map(Location::place).unwrap_or_default();
-        let nearness =
-            Nearness::new(id(client), place(client), (0..plan.hosts.len()).map(|host| (id(host), place(host))))
-                .with_unreached(listing.unreached.iter().copied().map(id));
+        let places = self.locations.iter().enumerate().map(|(host, location)| (id(host), location.place()));
+        let own = self.locations.get(client).map(Location::place).unwrap_or_default();
+        let nearness = Nearness::new(id(client), own, places).with_unreached(listing.unreached.iter().copied().map(id));
 
         let answer = |question: &Question| {
             let offered =
-                question.instances.iter().filter_map(|n| Some((*n, plan.instances.get(*n)?, *listing.offers.get(n)?)));
+                question.instances.iter().filter_map(|n| Some((*n, self.instances.get(*n)?, *listing.offers.get(n)?)));
             let mut best = Offer::best(offered.collect(), |(.., offer)| *offer);
             if listing.is_cut_off {
                 best = own_first(best, |(_, instance, _)| instance.host == client);
@@ -128,28 +146,44 @@ impl Clients {
         Answers(self.questions.iter().map(answer).collect())
     }
 
-    /// Records one measurement. `clients`: the hosts whose clients run. `works`: whether a request of a client to an instance succeeds.
+    /// Records one measurement. `clients`: the hosts whose clients run. `answers`: whether each instance answers. `is_open`: whether two
+    /// hosts reach each other.
     pub fn measure(
         &mut self,
         plan: &Plan,
         at_us: u64,
         clients: &[(usize, &Answers)],
-        works: impl Fn(usize, usize) -> bool,
+        answers: &[bool],
+        is_open: impl Fn(usize, usize) -> bool,
     ) {
-        let weights: Vec<_> = plan.instances.iter().map(|instance| u64::from(weight(&instance.labels))).collect();
+        let serving = |client: usize, n: &usize| {
+            let host = self.instances.get(*n).filter(|_| answers.get(*n) == Some(&true))?.host;
+            (host == client || is_open(client, host)).then_some(host)
+        };
+        let weights: Vec<_> = self.instances.iter().map(|instance| u64::from(weight(&instance.labels))).collect();
         let share = |client: usize, used: &Vec<usize>| {
             let weight = |n: &usize| weights.get(*n).copied().unwrap_or_default();
             let all: u64 = used.iter().map(weight).sum();
-            let successful: u64 = used.iter().filter(|n| works(client, **n)).map(weight).sum();
+            let successful: u64 = used.iter().filter(|n| serving(client, n).is_some()).map(weight).sum();
             (successful * u64::from(PPM)).checked_div(all).and_then(|ppm| u32::try_from(ppm).ok()).unwrap_or_default()
         };
+        let has_nodes = |client: usize, service: &Question| {
+            let nodes = || BTreeSet::from_iter(service.instances.iter().filter_map(|n| serving(client, n))).len();
+            service.min_usable.is_none_or(|needed| nodes() >= usize::from(needed))
+        };
 
-        let mut of_all = Vec::new();
-        for (n, (question, service)) in self.questions.iter().zip(&mut self.services).enumerate() {
-            let shares =
-                clients.iter().filter_map(|(client, answers)| Some((*client, share(*client, answers.0.get(n)?))));
-            let shares: Vec<_> = shares.collect();
-            push(&mut service.requests, Requests::of_clients(plan, at_us, shares.iter().copied()));
+        let (mut of_all, mut last_service) = (Vec::new(), None);
+        for (n, question) in self.questions.iter().enumerate() {
+            // Tags follow their service.
+            let service = *last_service.insert(last_service.filter(|_| question.is_tag()).unwrap_or(question));
+            let share = |(client, given): &(usize, &Answers)| {
+                let used = given.0.get(n).filter(|_| has_nodes(*client, service));
+                (*client, used.map_or(0, |used| share(*client, used)))
+            };
+            let shares: Vec<_> = clients.iter().map(share).collect();
+            if let Some(row) = self.services.get_mut(n) {
+                push(&mut row.requests, Requests::of_clients(plan, at_us, shares.iter().copied()));
+            }
             if !question.is_tag() {
                 of_all.extend(shares);
             }

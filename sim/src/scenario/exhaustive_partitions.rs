@@ -122,7 +122,6 @@ pub(super) fn plan(label: &str, about: &str, name: &str, seed: u64) -> Result<Pl
         regions: Vec::new(),
         prefers_region: false,
         prefers_zone: false,
-        sample_us: 0,
         network: Network::lan(),
         costs: Some(Costs::default()),
         recovery: Recovery { at_us: BACK_US, within_us: 5 * SECOND_US, ..Recovery::default() },

@@ -293,6 +293,8 @@ pub struct ServiceFile {
     pub prefer: Option<String>,
     /// While fewer endpoints are near, the next nearest ones take traffic, too.
     pub prefer_min: Option<u16>,
+    /// The service fails all requests while it has fewer nodes.
+    pub min_usable: Option<u16>,
     /// From the boot of a machine until the service answers, in milliseconds.
     pub start_ms: Option<u32>,
     /// It has no check, and its daemon watches its port.

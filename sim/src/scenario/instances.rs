@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 /// From the boot of a machine until a service answers, unless the file says otherwise, in milliseconds.
 pub const START_MS: u32 = 3_000;
 
+/// The service of all endpoints in a file without `[[service]]`.
+pub const UNNAMED: &str = "endpoints";
+
 /// The health check that a daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,8 +48,8 @@ impl Check {
     }
 }
 
-/// One endpoint of a named service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// One endpoint of a service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Instance {
     /// The name of its service.
@@ -60,7 +63,14 @@ pub struct Instance {
     pub is_container: bool,
     /// None: its daemon does not notice whether it runs.
     pub check: Option<Check>,
-    /// The labels of its endpoint that decide about traffic: tags, weight and preference.
+    /// The labels of its endpoint that decide about traffic: tags, weight, preference and the nodes that the service needs.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+}
+
+impl Instance {
+    /// A task in a file without `[[service]]`.
+    pub fn unnamed(host: usize, labels: BTreeMap<String, String>) -> Self {
+        Self { service: UNNAMED.to_owned(), host, start_us: 0, is_container: false, check: None, labels }
+    }
 }

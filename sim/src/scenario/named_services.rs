@@ -81,6 +81,7 @@ fn instance(file: &ServiceFile, default: Option<Prefer>) -> Result<Instance, Mis
         ("weight", TrafficSettings { weight: file.weight, ..none() }),
         ("prefer", TrafficSettings { prefer, ..none() }),
         ("prefer_min", TrafficSettings { prefer_min: file.prefer_min, ..none() }),
+        ("min_usable", TrafficSettings { min_usable: file.min_usable, ..none() }),
     ];
     // One key after the other, so that an error has the line of its key.
     let mut labels = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The times in which faults were on, and what they do to the instances of named services.
+//! The times in which faults were on, and what they do to the instances of services.
 //!
 //! Simulated runs and runs on real daemons both take the state of an instance from here.
 
@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use super::instances::{Check, Instance};
 use super::plan::{Fault, REBOOT_STOP_US, What};
+use super::write_workload::{WriteKind, WriteLoad};
 
 /// A time in which a fault was on. It ends with `u64::MAX` while the fault lasts.
 #[derive(Debug, Clone)]
@@ -21,6 +22,18 @@ impl Period<'_> {
     pub fn reboots(&self, host: usize, at_us: u64) -> bool {
         self.fault.what == What::Reboot && self.fault.hosts.contains(&host) && self.time.contains(&at_us)
     }
+}
+
+/// Whether the last fault that has ended the daemon on `host` is an announced restart, which its tasks outlive.
+pub fn is_restarting(periods: &[Period<'_>], host: usize) -> bool {
+    let last = periods.iter().rfind(|period| period.fault.what.ends_process() && period.fault.hosts.contains(&host));
+    last.is_some_and(|period| matches!(period.fault.what, What::Kill { announce_s: Some(_), .. }))
+}
+
+/// Whether a `scale` has ended the task in a slot, whether or not its daemon has taken the write. `begun`: the writes so far, with their times.
+pub fn is_scaled_away<'a>(begun: impl Iterator<Item = (u64, &'a WriteLoad)>, host: usize, slot: u32) -> bool {
+    let last = begun.filter(|(_, load)| load.by.contains(&host)).max_by_key(|(at_us, _)| *at_us);
+    last.is_some_and(|(_, load)| matches!(load.what, WriteKind::Scale { count } if slot >= count))
 }
 
 impl Instance {

@@ -630,9 +630,6 @@ pub struct Plan {
     /// Clients use endpoints of their own zone first, then those of their region.
     #[serde(default, skip_serializing_if = "is_default")]
     pub prefers_zone: bool,
-    /// Time between two samples of requests that do not change; 0: requests are not measured.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub sample_us: u64,
     /// Paths without faults.
     pub network: Network,
     /// None: work and bytes take no time.

@@ -27,7 +27,6 @@ use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, W
 use super::{hunt, named_services, random_faults, random_pressure, random_regions, random_services, random_turnover};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
-use crate::results::requests::MEASURE_US;
 use crate::world::rng::{Purpose, RngStreams};
 
 const MS: u64 = 1_000;
@@ -37,8 +36,6 @@ const RUN_S_MAX: u64 = 604_800;
 
 /// In a file with `[[region]]`, events begin a little after the nodes have got their endpoints.
 const FIRST_EVENT_MS: u64 = 5_000;
-/// The number of samples of requests, beside their changes: about one for each pixel of a chart.
-const SAMPLES: u64 = 900;
 /// From the announcement of a reboot until the boot, unless the event says otherwise.
 const REBOOT_MS: u64 = 60_000;
 
@@ -82,7 +79,6 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         regions: regions.names().to_vec(),
         prefers_region: file.prefer == Some(Prefer::Region),
         prefers_zone: file.prefer == Some(Prefer::Zone),
-        sample_us: if has_names { (span_us / SAMPLES).max(MEASURE_US) } else { 0 },
         recovery,
         bounds: [bounds(file)?, named_services::bounds(file, &instances)?].concat(),
         faults,

@@ -239,6 +239,11 @@ pub fn endpoint_id(slot: u32) -> EndpointId {
     EndpointId::from_bytes(bytes)
 }
 
+/// The slot of such an id.
+pub(crate) fn slot_of(id: EndpointId) -> u32 {
+    u32::from_be_bytes(id.as_bytes().first_chunk().copied().unwrap_or_default())
+}
+
 /// An enabled endpoint with its own address.
 fn plain_endpoint(host: HostId, slot: u32) -> Endpoint {
     let [_, _, high, low] = u32::try_from(host.index()).unwrap_or_default().to_be_bytes();

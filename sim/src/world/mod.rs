@@ -21,7 +21,6 @@
 //! | `event_streams`, `watchers` | event streams of nodes; local subscribers that read them |
 //! | `hostile_packets`, `forged_specs` | input that nodes must refuse |
 //! | `lying_member` | false claims of a member about others |
-//! | `requests` | what share of requests would reach a healthy endpoint |
 //! | `named_services` | the services of a user's file, their health checks and their clients |
 //! | `messages` | a record of messages, for drawing them |
 //! | `names` | the names of hosts in the log and in violations |
@@ -66,7 +65,6 @@ pub mod oracle;
 mod probes;
 pub(crate) mod promises;
 pub mod rare_states;
-pub(crate) mod requests;
 pub mod rng;
 mod service_state;
 mod services;

@@ -1,12 +1,15 @@
 //! Plays the named services of a plan: registers their endpoints, runs their health checks, and lets clients ask for them.
 //!
-//! `scenario::periods` says when an instance runs, and `results::services` how a client chooses.
+//! `scenario::periods` says when an instance runs, and `results::services` how a client chooses. A plan without instances has *tasks*:
+//! the endpoints of its writes. A task runs while its daemon does, or is away after an announcement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use gossipd::node::{Node, Write};
+use gossipd::record::NodeId;
 use gossipd::record::network::{Cidr, Endpoint, EndpointId, EndpointName, Service};
+use gossipd::wire::endpoint_delta::Body;
 use gossipd_core::health::{Event, Health, Rhythm};
 use gossipd_core::reserved::{CHECK_LABEL, WATCH_LABEL, WATCH_PORT};
 
@@ -15,15 +18,17 @@ use super::host::{HostId, Input};
 use super::node_under_test::Writer;
 use super::probes::Probe;
 use crate::results::outcome::Protocol;
-use crate::results::requests::MEASURE_US;
+use crate::results::requests::{MEASURE_US, REQUESTS_FROM_US};
 use crate::results::services::{Answers, Clients, Listing};
 use crate::scenario::instances::Instance;
-use crate::scenario::periods::Period;
+use crate::scenario::periods::{Period, is_restarting, is_scaled_away};
 use crate::scenario::plan::Plan;
-use crate::scenario::write_workload::{FORMED_US, NETWORK, network_id};
+use crate::scenario::write_workload::{FORMED_US, NETWORK, network_id, slot_of};
 
 /// The endpoints of instances have addresses in this network.
 const ADDRESSES: u128 = 0xfd00 << 112;
+/// Clients that ask for tasks. Of more nodes, it is a part.
+const CLIENTS_MAX: usize = 100;
 
 /// What decides whether a request succeeds.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -46,6 +51,10 @@ pub(crate) struct NamedServices {
     registered: BTreeMap<HostId, u64>,
     /// The probe of each instance, with the process of its daemon.
     checkers: BTreeMap<usize, (u64, Probe)>,
+    /// The index and the host of each task that any node has had.
+    tasks: BTreeMap<EndpointName, (usize, HostId)>,
+    /// The endpoint of each instance as the last client had it. Most clients have the same.
+    decoded: BTreeMap<usize, (Body, Endpoint)>,
     truth: Truth,
     /// The answers of each node, with its process and its revision.
     answers: BTreeMap<usize, ((u64, u64), Answers)>,
@@ -55,12 +64,18 @@ pub(crate) struct NamedServices {
 impl NamedServices {
     pub(crate) fn new(plan: &Plan) -> Self {
         let mut on_host: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        // Plain foca has no endpoints.
-        for (n, instance) in plan.instances.iter().enumerate().filter(|_| plan.protocol == Protocol::Gossipd) {
+        for (n, instance) in plan.instances.iter().enumerate() {
             on_host.entry(HostId::new(instance.host)).or_default().push(n);
         }
         Self {
-            turn_us: FORMED_US,
+            turn_us: match plan.instances.is_empty() {
+                // The catalogue has no clients, and plain foca no endpoints.
+                _ if plan.regions.is_empty() || plan.protocol != Protocol::Gossipd => u64::MAX,
+                true => REQUESTS_FROM_US,
+                false => FORMED_US,
+            },
+            tasks: BTreeMap::new(),
+            decoded: BTreeMap::new(),
             on_host,
             registered: BTreeMap::new(),
             checkers: BTreeMap::new(),
@@ -71,8 +86,8 @@ impl NamedServices {
     }
 
     /// Whether a turn is due before that time.
-    pub(crate) fn is_due_before(&self, until_us: u64) -> bool {
-        !self.on_host.is_empty() && self.turn_us < until_us
+    pub(crate) const fn is_due_before(&self, until_us: u64) -> bool {
+        self.turn_us < until_us
     }
 
     /// Runs the world to the next turn, and takes it.
@@ -96,19 +111,21 @@ impl NamedServices {
     }
 
     fn measure(&mut self, plan: &Plan, world: &World, periods: &[Period<'_>]) {
-        let now_us = world.now_us();
-        // The programs of a machine that boots or shuts down send no requests.
+        let (now_us, is_named) = (world.now_us(), !plan.instances.is_empty());
         let client = |host: HostId| {
-            let driver = world.host(host).driver().filter(|driver| driver.view().is_joined)?;
-            let is_away =
-                world.host(host).is_paused() || periods.iter().any(|period| period.reboots(host.index(), now_us));
-            (!is_away).then(|| (host.index(), (world.host(host).process(), driver.node().revision())))
+            let driver = world.host(host).driver().filter(|_| !world.host(host).is_paused())?;
+            // The programs of a machine that boots or shuts down send no requests for named services.
+            let is_away = !driver.view().is_joined || periods.iter().any(|period| period.reboots(host.index(), now_us));
+            (!is_named || !is_away).then(|| (host.index(), (world.host(host).process(), driver.node().revision())))
         };
-        let truth = Truth {
-            answers: plan.instances.iter().map(|instance| instance.answers(periods, now_us)).collect(),
-            cuts: world.net.cuts().collect(),
-            clients: world.hosts().filter_map(client).collect(),
+        let every = if is_named { 1 } else { plan.hosts.len().div_ceil(CLIENTS_MAX).max(1) };
+        let answers = if is_named {
+            plan.instances.iter().map(|instance| instance.answers(periods, now_us)).collect()
+        } else {
+            self.running_tasks(plan, world, periods)
         };
+        let clients = world.hosts().step_by(every).filter_map(client).collect();
+        let truth = Truth { answers, cuts: world.net.cuts().collect(), clients };
         if truth == self.truth && self.clients.have_begun() {
             return self.clients.repeat(now_us);
         }
@@ -119,26 +136,74 @@ impl NamedServices {
                 .node(host)
                 .is_some_and(|node| node.endpoints().endpoints(network_id(NETWORK)).count() == plan.instances.len())
         };
-        if !self.clients.have_begun() && periods.is_empty() && !world.running().all(has_all) {
+        let can_begin = || {
+            if is_named { !periods.is_empty() || world.running().all(has_all) } else { truth.answers.contains(&true) }
+        };
+        if !self.clients.have_begun() && !can_begin() {
             return;
         }
         for (client, state) in &truth.clients {
             let is_outdated = self.answers.get(client).is_none_or(|(known, _)| known != state);
             if let Some(node) = world.node(HostId::new(*client)).filter(|_| is_outdated) {
-                let answers = self.clients.answers(plan, *client, &world.listing_of(node, plan));
-                self.answers.insert(*client, (*state, answers));
+                let listing = self.listing_of(node, plan, world);
+                self.answers.insert(*client, (*state, self.clients.answers(*client, &listing)));
             }
         }
 
         let clients = truth.clients.iter().filter_map(|(client, _)| Some((*client, &self.answers.get(client)?.1)));
-        let works = |client: usize, n: usize| {
-            let is_reached = |instance: &Instance| {
-                instance.host == client || world.net.is_open(HostId::new(client), HostId::new(instance.host), false)
-            };
-            truth.answers.get(n) == Some(&true) && plan.instances.get(n).is_some_and(is_reached)
-        };
-        self.clients.measure(plan, now_us, &Vec::from_iter(clients), works);
+        let is_open = |client, host| world.net.is_open(HostId::new(client), HostId::new(host), false);
+        self.clients.measure(plan, now_us, &Vec::from_iter(clients), &truth.answers, is_open);
         self.truth = truth;
+    }
+
+    /// The index of the instance behind an endpoint. A task gets it when it is first seen.
+    fn index_of(&mut self, name: EndpointName, plan: &Plan, world: &World) -> Option<usize> {
+        if plan.instances.is_empty() {
+            let host = world.host_with(name.owner)?;
+            let new = || (self.clients.add_task(host.index(), plan.preference_labels()), host);
+            return Some(self.tasks.entry(name).or_insert_with(new).0);
+        }
+        let n = usize::try_from(u128::from_be_bytes(*name.id.as_bytes())).ok()?;
+        // A machine with a wiped disk is another node.
+        (world.node_id(HostId::new(plan.instances.get(n)?.host)) == name.owner).then_some(n)
+    }
+
+    /// Whether each task answers.
+    fn running_tasks(&mut self, plan: &Plan, world: &World, periods: &[Period<'_>]) -> Vec<bool> {
+        let own = |host: HostId| {
+            let node = world.node(host).filter(|_| !world.host(host).is_paused());
+            node.into_iter().flat_map(move |node| node.endpoints().endpoints_of(world.node_id(host)))
+        };
+        let listed: BTreeSet<_> =
+            world.running().flat_map(own).filter_map(|(name, _)| self.index_of(name, plan, world)).collect();
+
+        let begun =
+            || plan.write_loads.iter().map(|load| (load.at_us, load)).filter(|(at_us, _)| *at_us <= world.now_us());
+        let mut answers = vec![false; self.tasks.len()];
+        for (name, (n, host)) in &self.tasks {
+            let is_away = !world.is_running(*host) && is_restarting(periods, host.index());
+            let exists = listed.contains(n) || is_away && self.truth.answers.get(*n) == Some(&true);
+            if let Some(answers) = answers.get_mut(*n) {
+                *answers = exists && !is_scaled_away(begun(), host.index(), slot_of(name.id));
+            }
+        }
+        answers
+    }
+
+    fn listing_of(&mut self, node: &Node, plan: &Plan, world: &World) -> Listing {
+        let offers = node.endpoints().endpoints(network_id(NETWORK)).filter_map(|(name, body)| {
+            let n = self.index_of(name, plan, world)?;
+            if self.decoded.get(&n).is_none_or(|(known, _)| known != body) {
+                self.decoded.insert(n, (body.clone(), body.endpoint().ok()?));
+            }
+            Some((n, node.offer(name.owner, &self.decoded.get(&n)?.1)?))
+        });
+        let unreached = node.members().into_iter().filter(|member| member.is_unreached);
+        Listing {
+            offers: offers.collect(),
+            unreached: unreached.filter_map(|member| Some(world.host_with(member.swim.identity.id)?.index())).collect(),
+            is_cut_off: node.member(node.identity().id).is_some_and(|own| own.is_cut_off),
+        }
     }
 }
 
@@ -195,20 +260,9 @@ impl World {
         false
     }
 
-    fn listing_of(&self, node: &Node, plan: &Plan) -> Listing {
-        let offers = node.endpoints().endpoints(network_id(NETWORK)).filter_map(|(name, body)| {
-            let n = usize::try_from(u128::from_be_bytes(*name.id.as_bytes())).ok()?;
-            // A machine with a wiped disk is another node.
-            let is_present = self.node_id(HostId::new(plan.instances.get(n)?.host)) == name.owner;
-            Some((n, node.offer(name.owner, &body.endpoint().ok()?).filter(|_| is_present)?))
-        });
-        let host = |id| Some(self.oracle.members.host(self.oracle.members.find(id)?)?.index());
-        let unreached = node.members().into_iter().filter(|member| member.is_unreached);
-        Listing {
-            offers: offers.collect(),
-            unreached: unreached.filter_map(|member| host(member.swim.identity.id)).collect(),
-            is_cut_off: node.member(node.identity().id).is_some_and(|own| own.is_cut_off),
-        }
+    /// The host on which a node runs, or has run last.
+    fn host_with(&self, id: NodeId) -> Option<HostId> {
+        self.oracle.members.host(self.oracle.members.find(id)?)
     }
 }
 

@@ -38,18 +38,6 @@ fn bound_on_false_downs_passes_a_short_freeze_and_fails_a_long_freeze() {
 }
 
 #[test]
-fn short_disturbance_has_the_same_length_in_a_run_with_few_samples() {
-    let short = plan(
-        "region = [{ name = 'a', nodes = 3 }]\nevent = [{ kind = 'freeze', hosts = 'a-2', at_ms = 5_100, for_ms = 2_000 }]",
-    );
-    // A run of an hour has such samples.
-    let long = Plan { sample_us: 4_000_000, ..short.clone() };
-    let [short, long] = [short, long].map(|plan| run_plan(&plan));
-    assert!(short.figures["requests_disturbed_us"] > 0 && long.requests.len() < 20);
-    assert_eq!(report::request_rows(&long), report::request_rows(&short));
-}
-
-#[test]
 fn requests_to_a_task_that_ends_behind_a_full_disk_fail_and_the_report_names_the_refusal() {
     let outcome = run_plan(&plan(
         "region = [{ name = 'a', nodes = 3 }]\n\

@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use gossip_sim::Plan;
+use gossip_sim::scenario::nodes::Location;
 use gossipd::api::watch::Line;
 use gossipd::api::{Degraded, InitResponse, JoinResponse, Member, Members};
+use gossipd::record::near::{REGION_LABEL, ZONE_LABEL};
 use gossipd::record::{NodeId, Status};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -19,7 +21,6 @@ use testkit::hosts::{self, Namespace};
 use testkit::http::http;
 use testkit::launch::{Launch, wait_for_api};
 
-use super::clients::{self, Answers};
 use super::program::host::{CONFIG, NEW_BOOT_ID, ProgramHost, Setup};
 use super::program::supervisor::{MOUNT_BOOT_ID, Order, SOCKET};
 
@@ -69,8 +70,6 @@ pub(super) struct Daemon {
     pause: Option<Child>,
     pub(super) id: Option<NodeId>,
     records: Records,
-    /// None: the host has no client.
-    answers: Option<Answers>,
     slow: SlowReports,
 }
 
@@ -174,7 +173,7 @@ impl Daemon {
         serde_json::from_str(&response.body).with_context(|| format!("{}: {method} {path}", self.name))
     }
 
-    /// Records the event stream, and the answers to the client of the host, until the daemon ends.
+    /// Records the event stream until the daemon ends.
     fn record(&self) -> anyhow::Result<()> {
         let mut stream = UnixStream::connect(self.socket()).with_context(|| format!("the API of {}", self.name))?;
         let mut copy = self.user_program.as_ref().map(|program| program.stream.try_clone()).transpose()?;
@@ -199,10 +198,6 @@ impl Daemon {
         });
         if self.user_program.is_some() {
             self.watch_lateness(reader);
-        }
-        if let Some(answers) = &self.answers {
-            clients::ask(&self.socket(), self.host, Arc::clone(answers))
-                .with_context(|| format!("the API of {}", self.name))?;
         }
         Ok(())
     }
@@ -234,7 +229,10 @@ impl Drop for Daemon {
 fn configuration(plan: &Plan, host: usize) -> String {
     let general = plan.restart_grace_s.map(|s| format!("restart_grace = \"{s}s\"\n")).unwrap_or_default();
     let protocol = plan.down_after_ms.map(|ms| format!("[protocol]\ndown_after_ms = {ms}\n")).unwrap_or_default();
-    let location = clients::location(plan, host);
+    let Location { region, zone } = plan.location(host);
+    let labels = [(REGION_LABEL, region), (ZONE_LABEL, zone)].into_iter();
+    let labels: String = labels.filter_map(|(label, name)| Some(format!("{label} = \"{}\"\n", name?))).collect();
+    let location = if labels.is_empty() { labels } else { format!("[labels]\n{labels}") };
     format!(
         "umask 022
         [ -e /run/boot_id ] || {{ {NEW_BOOT_ID}; {MOUNT_BOOT_ID}; }}
@@ -259,7 +257,6 @@ pub(super) fn in_parallel<I: Send, R: Send>(
 pub(super) struct Fleet {
     pub(super) daemons: Vec<Daemon>,
     records: Records,
-    pub(super) answers: Answers,
     pub(super) slow: SlowReports,
     pub(super) switch: Namespace,
     /// The join tokens of workers and of managers.
@@ -276,7 +273,6 @@ impl Fleet {
     pub(super) fn start(plan: &Plan, program: &Path, setup: Option<&Setup>) -> anyhow::Result<Self> {
         let switch = hosts::switch().map_err(|error| anyhow!(error))?;
         let (records, slow, count) = (Records::default(), SlowReports::default(), plan.hosts.len());
-        let answers = Answers::default();
         let profile = plan.profile.word();
         let new = |host| {
             let name = host_name(plan, host);
@@ -302,14 +298,13 @@ impl Fleet {
                 pause,
                 id,
                 records,
-                answers: clients::are_needed(plan).then(|| Arc::clone(&answers)),
                 slow,
             };
             daemon.start()?;
             Ok(daemon)
         };
         let daemons = in_parallel(0..count, new)?;
-        let mut fleet = Self { daemons, records, answers, slow, switch, tokens: Default::default() };
+        let mut fleet = Self { daemons, records, slow, switch, tokens: Default::default() };
         fleet.form_cluster(plan)?;
         in_parallel(&fleet.daemons, Daemon::record)?;
         Ok(fleet)

@@ -22,6 +22,8 @@ const FIRST_PORT: usize = 10_000;
 pub(super) const INSTANCES_MAX: usize = 2_000;
 /// The name of a task, before the index of its instance.
 const TASK: &str = "instance.";
+/// The same before the slot of a task that a `scale` starts.
+const SCALED_TASK: &str = "web.";
 
 /// The process of an instance.
 struct Listener(Child);
@@ -119,6 +121,16 @@ fn endpoint(n: usize, instance: &Instance) -> Value {
 /// The index of the instance that has registered an endpoint.
 pub(super) fn index_of(endpoint: &Endpoint) -> Option<usize> {
     endpoint.task.as_ref()?.strip_prefix(TASK)?.parse().ok()
+}
+
+/// The endpoint of a task, as a `scale` writes it.
+pub(super) fn task(plan: &Plan, slot: u32) -> Value {
+    json!({ "task": format!("{SCALED_TASK}{slot}"), "labels": plan.preference_labels() })
+}
+
+/// The slot of such a task.
+pub(super) fn slot_of(endpoint: &Endpoint) -> Option<u32> {
+    endpoint.task.as_ref()?.strip_prefix(SCALED_TASK)?.parse().ok()
 }
 
 /// Accepts connections in the namespace of a host until the standard input ends.

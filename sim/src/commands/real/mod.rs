@@ -1,11 +1,9 @@
 //! `--real`: carries out a plan on real daemons, in real time. Needs Linux and root.
 //!
 //! Each host of the plan is a set of namespaces on this machine (`hosts`) with a daemon (`daemons`). Faults of the network
-//! are packets that nftables drops. `links` limits links. Other delays are not reproduced. `clients` ask the daemons for endpoints.
-//! `replay` makes the outcome from their answers and the recorded event streams. `instances` runs
-//! named services, and `service_clients` asks for them. `program` adds a program of the user to each host.
+//! are packets that nftables drops. `links` limits links. Other delays are not reproduced. `replay` makes the outcome from the recorded
+//! event streams. `instances` runs the services, and `service_clients` asks for them. `program` adds a program of the user to each host.
 
-mod clients;
 mod daemons;
 pub(crate) mod instances;
 pub(crate) mod links;
@@ -15,7 +13,6 @@ mod service_clients;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -229,7 +226,6 @@ impl<'a> Run<'a> {
             lanes: &lanes,
             periods: &self.periods_of_daemons(),
             records: &self.fleet.records(),
-            answers: &self.fleet.answers.lock().unwrap_or_else(PoisonError::into_inner),
         };
         replay::outcome(self.plan, &recording)
     }
@@ -462,7 +458,7 @@ impl<'a> Run<'a> {
     /// Sets the number of endpoints. Returns on how many nodes it succeeded.
     fn scale(&mut self, load: &WriteLoad) -> u64 {
         let WriteKind::Scale { count: endpoints } = load.what else { return 0 };
-        let endpoints: Vec<_> = (0..endpoints).map(|slot| clients::endpoint(self.plan, slot)).collect();
+        let endpoints: Vec<_> = (0..endpoints).map(|slot| instances::task(self.plan, slot)).collect();
         let body = json!({ "endpoints": endpoints });
         let result =
             self.on(&load.by, |daemon| Ok(count(daemon.request::<Value>("PUT", "/v1/networks/host/endpoints", &body))));

@@ -1,9 +1,8 @@
 //! Makes the outcome of a real run from the recorded event streams.
 //!
-//! Each stream is folded into what its node listed. A request goes to an endpoint that the daemon of its client has given, and succeeds
-//! if that task runs and no cut is in the way.
+//! Each stream is folded into what its node listed. `service_clients` measures the requests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 
@@ -12,18 +11,15 @@ use gossip_sim::results::metrics::{expectations, figures_of_members};
 use gossip_sim::results::outcome::{
     CheckResult, Detection, FaultLane, Outcome, Protocol, Requests, StatusChange, Verdict,
 };
-use gossip_sim::results::requests::{MEASURE_US, REQUESTS_FROM_US, Summary, successful_ppm};
+use gossip_sim::results::requests::Summary;
 use gossip_sim::results::services;
 use gossip_sim::scenario::periods::Period;
 use gossip_sim::scenario::plan::{Effect, Fault, What};
-use gossip_sim::scenario::write_workload::WriteKind;
 use gossip_sim::world::host::RECOVERY_US;
+use gossipd::api::Member;
 use gossipd::api::watch::{Change, Item, Line, Object, Values};
-use gossipd::api::{Endpoint, Member};
-use gossipd::record::network::EndpointId;
 use gossipd::record::{NodeId, Status};
 
-use super::clients::{self, Answer};
 use super::daemons::{Record, host_name, micros};
 use super::service_clients::{self, Streams};
 
@@ -39,7 +35,6 @@ pub(super) struct Recording<'a> {
     pub(super) lanes: &'a [FaultLane],
     pub(super) periods: &'a [Period<'a>],
     pub(super) records: &'a [Record],
-    pub(super) answers: &'a [Answer],
 }
 
 /// What one node lists.
@@ -47,7 +42,6 @@ pub(super) struct Recording<'a> {
 struct StreamState {
     /// The status and the generation of each member.
     members: BTreeMap<NodeId, (Status, u64)>,
-    endpoints: BTreeSet<(NodeId, EndpointId)>,
 }
 
 impl StreamState {
@@ -55,14 +49,6 @@ impl StreamState {
         match member {
             Some(member) => drop(self.members.insert(id, (member.status, member.generation))),
             None => drop(self.members.remove(&id)),
-        }
-    }
-
-    fn put_endpoint(&mut self, name: (NodeId, EndpointId), endpoint: Option<&Endpoint>) {
-        if endpoint.is_some() {
-            self.endpoints.insert(name);
-        } else {
-            self.endpoints.remove(&name);
         }
     }
 }
@@ -74,12 +60,6 @@ struct Replay<'a> {
     periods: &'a [Period<'a>],
     hosts: BTreeMap<NodeId, usize>,
     views: Vec<StreamState>,
-    /// The answers that no measurement has seen yet.
-    unread: &'a [Answer],
-    /// The last answer to each client whose daemon gives answers.
-    given: BTreeMap<usize, &'a [Endpoint]>,
-    /// The time of the next measurement of requests.
-    measure_us: u64,
     changes: Vec<StatusChange>,
     requests: Vec<Requests>,
     healed_us: Option<u64>,
@@ -92,13 +72,12 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
     let agrees = replay.agrees(plan.span_us);
     let checks = vec![replay.false_downs(), agreement(agrees)];
     let detections = replay.detections(Status::Down, |what| matches!(what, What::Kill { .. } | What::Crash { .. }));
-    let mut services = Vec::new();
-    if !plan.instances.is_empty() {
-        let Recording { began, from_us, records, periods, .. } = *recording;
-        let streams = Streams { began, from_us, hosts: &replay.hosts, records, periods };
-        (services, replay.requests) =
-            service_clients::measure(plan, &streams, |one, other, at_us| replay.is_open(one, other, at_us));
-    }
+    let Recording { began, from_us, records, periods, lanes, .. } = *recording;
+    let write_lanes = lanes.get(plan.faults.len() + plan.operator_actions.len()..).unwrap_or_default();
+    let streams = Streams { began, from_us, hosts: &replay.hosts, records, periods, write_lanes };
+    let (services, requests) =
+        service_clients::measure(plan, &streams, |one, other, us| replay.is_open(one, other, us));
+    replay.requests = requests;
     let mut figures = replay.figures(&detections);
     figures.extend(services::figures(&plan.named_regions(), &services));
     let mut expectations = expectations(&plan.bounds, &figures);
@@ -168,7 +147,7 @@ fn agreement(agrees: bool) -> CheckResult {
 
 impl<'a> Replay<'a> {
     fn new(plan: &'a Plan, recording: &Recording<'a>) -> Self {
-        let Recording { began, ids, lanes, periods, answers, .. } = *recording;
+        let Recording { began, ids, lanes, periods, .. } = *recording;
         Self {
             plan,
             began,
@@ -176,9 +155,6 @@ impl<'a> Replay<'a> {
             periods,
             hosts: ids.iter().enumerate().filter_map(|(host, id)| Some(((*id)?, host))).collect(),
             views: ids.iter().map(|_| StreamState::default()).collect(),
-            unread: answers,
-            given: BTreeMap::new(),
-            measure_us: REQUESTS_FROM_US,
             changes: Vec::new(),
             requests: Vec::new(),
             healed_us: None,
@@ -205,36 +181,21 @@ impl<'a> Replay<'a> {
                 self.healed_us = Some(at_us - recovery_us);
             }
         }
-        self.measure_until(self.plan.span_us);
     }
 
     fn apply(&mut self, at_us: u64, record: &Record) {
-        self.measure_until(at_us);
         let observer = record.observer;
         let Some(view) = self.views.get_mut(observer) else { return };
         match &record.line {
             // The daemon has stopped, or a new stream begins.
             None | Some(Line::Hello(_)) => *view = StreamState::default(),
-            Some(Line::Item(Item { object, .. })) => match object {
-                Object::Members { value } => view.put_member(value.id, Some(value)),
-                Object::Endpoints { value } => view.put_endpoint((value.node, value.id), Some(value)),
-                _ => {}
-            },
+            Some(Line::Item(Item { object: Object::Members { value }, .. })) => view.put_member(value.id, Some(value)),
             Some(Line::Change(change)) => {
-                let Change { values, .. } = &**change;
-                match values {
-                    Values::Members { old, new } => {
-                        let Some(member) = new.as_ref().or(old.as_ref()) else { return };
-                        view.put_member(member.id, new.as_deref());
-                        let statuses = (old.as_ref().map(|old| old.status), new.as_ref().map(|new| new.status));
-                        self.note_change((at_us, observer), (member.id, member.generation), statuses);
-                    }
-                    Values::Endpoints { old, new } => {
-                        let Some(endpoint) = new.as_ref().or(old.as_ref()) else { return };
-                        view.put_endpoint((endpoint.node, endpoint.id), new.as_deref());
-                    }
-                    _ => {}
-                }
+                let Change { values: Values::Members { old, new }, .. } = &**change else { return };
+                let Some(member) = new.as_ref().or(old.as_ref()) else { return };
+                view.put_member(member.id, new.as_deref());
+                let statuses = (old.as_ref().map(|old| old.status), new.as_ref().map(|new| new.status));
+                self.note_change((at_us, observer), (member.id, member.generation), statuses);
             }
             _ => {}
         }
@@ -283,11 +244,6 @@ impl<'a> Replay<'a> {
         self.faults_at(at_us).any(|fault| fault.what.ends_process() && fault.hosts.contains(&host))
     }
 
-    fn answers(&self, host: usize, at_us: u64) -> bool {
-        let pauses = |fault: &Fault| matches!(fault.what, What::Pause | What::Freeze) && fault.hosts.contains(&host);
-        !self.has_stopped(host, at_us) && !self.faults_at(at_us).any(pauses)
-    }
-
     fn is_open(&self, one: usize, other: usize, at_us: u64) -> bool {
         !self.faults_at(at_us).any(|fault| match &fault.what {
             What::Net { path, effect: Effect::Cut } => {
@@ -295,17 +251,6 @@ impl<'a> Replay<'a> {
             }
             _ => false,
         })
-    }
-
-    /// Whether a `scale` has ended the task of an endpoint, whether or not its daemon has taken the write.
-    fn has_ended(&self, endpoint: &Endpoint, owner: usize, at_us: u64) -> bool {
-        let lanes = self.lanes.iter().skip(self.plan.faults.len() + self.plan.operator_actions.len());
-        let writes = self.plan.write_loads.iter().zip(lanes);
-        let done = writes.filter(|(load, lane)| load.by.contains(&owner) && (1..=at_us).contains(&lane.from_us));
-        match done.max_by_key(|(_, lane)| lane.from_us).map(|(load, _)| load.what) {
-            Some(WriteKind::Scale { count }) => clients::slot(endpoint).is_some_and(|slot| slot >= count),
-            _ => false,
-        }
     }
 
     // ---- results -------------------------------------------------------------------------------------------------
@@ -319,43 +264,6 @@ impl<'a> Replay<'a> {
                 is_ready == running(host)
             })
         })
-    }
-
-    fn measure_until(&mut self, until_us: u64) {
-        while self.measure_us < until_us.min(self.plan.span_us) {
-            let at_us = self.measure_us;
-            self.measure_us += MEASURE_US;
-            self.read_answers(at_us);
-            // Before the first endpoint, there is nothing to request.
-            if self.requests.is_empty() && self.given.values().all(|endpoints| endpoints.is_empty()) {
-                continue;
-            }
-            let shares = (0..self.views.len()).filter_map(|client| Some((client, self.share(client, at_us)?)));
-            Requests::of_clients(self.plan, at_us, shares).record(self.plan, &mut self.requests);
-        }
-    }
-
-    fn read_answers(&mut self, until_us: u64) {
-        while let Some((Answer { at, client, endpoints }, later)) = self.unread.split_first()
-            && micros(self.began, *at) <= until_us
-        {
-            self.unread = later;
-            match endpoints {
-                Some(endpoints) => drop(self.given.insert(*client, endpoints)),
-                None => drop(self.given.remove(client)),
-            }
-        }
-    }
-
-    /// The share of successful requests by the client on a host.
-    fn share(&self, client: usize, at_us: u64) -> Option<u32> {
-        let endpoints = self.given.get(&client).filter(|_| self.answers(client, at_us))?;
-        Some(successful_ppm(endpoints.iter().map(|endpoint| {
-            let Some(&owner) = self.hosts.get(&endpoint.node) else { return false };
-            let exists = self.views.get(owner).is_some_and(|own| own.endpoints.contains(&(endpoint.node, endpoint.id)));
-            let runs = exists && self.answers(owner, at_us) && !self.has_ended(endpoint, owner, at_us);
-            runs && (owner == client || self.is_open(client, owner, at_us))
-        })))
     }
 
     /// The times from each fault of a kind until the nodes without a fault listed its host with `status`.
@@ -417,13 +325,15 @@ impl<'a> Replay<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use gossip_sim::results::metrics::FIGURES;
     use gossip_sim::scenario::Scenario;
 
     use super::*;
 
     fn recording(ids: &[Option<NodeId>]) -> Recording<'_> {
-        Recording { began: Instant::now(), from_us: 0, ids, lanes: &[], periods: &[], records: &[], answers: &[] }
+        Recording { began: Instant::now(), from_us: 0, ids, lanes: &[], periods: &[], records: &[] }
     }
 
     #[test]
