@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use gossipd::node::micros;
 use serde::Serialize;
 
 use crate::results::outcome::{Region, Requests, ServiceRequests};
 use crate::results::requests::MEASURE_US;
-use crate::results::services::Outage;
+use crate::results::services::{Outage, Question};
 use crate::run::run_without_audits;
-use crate::scenario::instances::{Check, Instance, START_MS};
-use crate::scenario::plan::{Disk, Effect, Fault, HostPlan, PPM, Path, Plan, Recovery, What};
+use crate::scenario::instances::{Check, Instance, START_MS, UNNAMED};
+use crate::scenario::plan::{Disk, Effect, Fault, HostPlan, PPM, Path, Plan, REBOOT_OFF_US, Recovery, What};
 use crate::scenario::write_workload::WriteKind;
 
 /// When the first failure of a run begins. All nodes have all endpoints by then.
@@ -19,9 +20,11 @@ const FAILURE_US: u64 = 5_000_000;
 const AFTERMATH_US: u64 = 3_000_000;
 /// A run has one failure for so many hosts, and so many failures at most.
 const HOSTS_PER_FAILURE: usize = 5;
-const SERIES_MAX: usize = 10;
-/// The name of the endpoints of a file without `[[service]]`.
-const UNNAMED: &str = "endpoints";
+const SERIES_MAX: usize = 20;
+/// In a cluster that has series, all nodes have reacted to a machine's failure or return this long after it could show.
+const REACTION_US: u64 = 2_000_000;
+/// A service on fewer nodes can keep no quorum anyway.
+const QUORUM_NODES_MIN: usize = 3;
 
 /// The kind of a single failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -43,9 +46,29 @@ pub enum FailureKind {
 #[derive(Debug, Clone)]
 pub struct Failure {
     kind: FailureKind,
-    target: String,
+    /// The target that fails in the run, and then those that would fail alike.
+    targets: Vec<String>,
     hosts: Vec<usize>,
     what: What,
+}
+
+impl Failure {
+    /// The number of single failures that it stands for.
+    pub const fn count(&self) -> usize {
+        self.targets.len()
+    }
+
+    const fn is_of_machine(&self) -> bool {
+        matches!(self.kind, FailureKind::PowerLoss | FailureKind::Reboot)
+    }
+
+    /// Whether `client` still reaches `host`.
+    fn spares(&self, client: usize, host: usize) -> bool {
+        match &self.what {
+            What::Net { path, .. } => !path.affects(client, host),
+            _ => !self.hosts.contains(&host),
+        }
+    }
 }
 
 /// What a failure does to a service.
@@ -81,6 +104,19 @@ pub struct Impact {
     pub failed_ppm: u64,
 }
 
+/// A service that is left with half or fewer of its nodes, and whose file does not say how many it needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Minority {
+    /// The service.
+    pub name: String,
+    /// The nodes that are left.
+    pub left: usize,
+    /// Its nodes before the failure.
+    pub nodes: usize,
+    /// The regions whose clients reach so few; empty: all.
+    pub only_for: Vec<String>,
+}
+
 /// The result of one failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
@@ -90,6 +126,9 @@ pub struct Finding {
     pub target: String,
     /// The services whose requests fail, by state and name.
     pub services: Vec<Impact>,
+    /// The services that are down if they need a quorum.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub minorities: Vec<Minority>,
     /// The failure takes all managers.
     pub no_manager_left: bool,
     /// The invariants of the protocol that the run has violated.
@@ -108,7 +147,8 @@ impl Finding {
         let everywhere = self.down().filter(|impact| impact.only_for.is_empty()).count();
         let down_s: u64 = self.down().filter_map(|impact| impact.down_ms).map(|ms| ms / 1_000).sum();
         let failed = self.services.iter().map(|impact| impact.failed_ppm * impact.disturbed_ms.unwrap_or_default());
-        (everywhere, self.down().count(), self.no_manager_left, down_s, failed.sum::<u64>())
+        let (down, minorities) = (self.down().count(), self.minorities.len());
+        (everywhere, down, down == 0 && minorities > 0, self.no_manager_left, down_s, minorities, failed.sum::<u64>())
     }
 }
 
@@ -165,17 +205,22 @@ impl WhatIf {
         let plan = &self.plan;
         let lose = |kind, target, hosts| Failure {
             kind,
-            target,
+            targets: vec![target],
             hosts,
             what: What::Crash { disk: Disk::Intact, new_address: false },
         };
         let of_region = |region: usize| Vec::from_iter(self.hosts(|host| host.region == region));
         let mut all = Vec::new();
 
+        for alike in self.kinds_of_machines() {
+            let targets = alike.iter().filter_map(|host| Some(plan.hosts.get(*host)?.name.clone())).collect();
+            let first = alike.into_iter().take(1).collect();
+            let power_loss = Failure { targets, ..lose(FailureKind::PowerLoss, String::new(), first) };
+            all.extend([power_loss.clone(), Failure { kind: FailureKind::Reboot, what: What::Reboot, ..power_loss }]);
+        }
+
         let mut zones: BTreeMap<(usize, String), Vec<usize>> = BTreeMap::new();
         for (n, host) in plan.hosts.iter().enumerate() {
-            all.push(lose(FailureKind::PowerLoss, host.name.clone(), vec![n]));
-            all.push(Failure { what: What::Reboot, ..lose(FailureKind::Reboot, host.name.clone(), vec![n]) });
             if let Some(zone) = plan.location(n).zone {
                 zones.entry((host.region, zone)).or_default().push(n);
             }
@@ -189,7 +234,7 @@ impl WhatIf {
             for (other, other_name) in regions.iter().skip(n + 1) {
                 let path = Path { from: of_region(*region), to: of_region(*other), both: true, ..Path::default() };
                 let (target, what) = (format!("{name} – {other_name}"), What::Net { path, effect: Effect::Cut });
-                all.push(Failure { kind: FailureKind::LinkBroken, target, hosts: Vec::new(), what });
+                all.push(Failure { kind: FailureKind::LinkBroken, targets: vec![target], hosts: Vec::new(), what });
             }
         }
         for ((region, zone), hosts) in &zones {
@@ -210,6 +255,51 @@ impl WhatIf {
         all
     }
 
+    /// The machines that fail alike: they have the same place, role and services.
+    fn kinds_of_machines(&self) -> Vec<Vec<usize>> {
+        let mut services = vec![Vec::new(); self.plan.hosts.len()];
+        for instance in &self.plan.instances {
+            services
+                .get_mut(instance.host)
+                .into_iter()
+                .for_each(|all| all.push(Instance { host: 0, ..instance.clone() }));
+        }
+        let (managers, mut kinds) = (self.managers(), BTreeMap::<_, Vec<_>>::new());
+        for (n, (host, mut services)) in self.plan.hosts.iter().zip(services).enumerate() {
+            services.sort();
+            let place = (host.region, self.plan.location(n).zone);
+            kinds.entry((place, managers.contains(&n), services)).or_default().push(n);
+        }
+        let mut kinds = Vec::from_iter(kinds.into_values());
+        kinds.sort();
+        kinds
+    }
+
+    fn managers(&self) -> BTreeSet<usize> {
+        // The first host of a region that only counts its nodes is a manager without saying so.
+        let founder = self.plan.hosts.first().filter(|host| host.location.is_none()).map(|_| 0);
+        self.hosts(|host| host.manager).chain(founder).collect()
+    }
+
+    /// The services of three or more nodes of which the clients of some region reach half or fewer. Those that reach none see an outage.
+    fn minorities(&self, failure: &Failure) -> Vec<Minority> {
+        let plan = &self.plan;
+        let survivors = self.hosts(|_| true).filter(|host| !failure.hosts.contains(host));
+        let clients: BTreeMap<_, _> = survivors.filter_map(|n| Some((plan.hosts.get(n)?.region, n))).collect();
+        let minority = |question: Question| {
+            let nodes = question.hosts(&plan.instances);
+            let left = |client: &usize| nodes.iter().filter(|host| failure.spares(*client, **host)).count();
+            let mut hit = BTreeMap::from_iter(clients.iter().map(|(region, client)| (*region, left(client))));
+            hit.retain(|_, left| (1..=nodes.len() / 2).contains(left));
+            let left = *hit.values().min().filter(|_| nodes.len() >= QUORUM_NODES_MIN)?;
+            let regions = hit.keys().filter(|_| hit.len() < clients.len());
+            let only_for = regions.filter_map(|region| plan.regions.get(*region).cloned()).collect();
+            Some(Minority { name: question.name, left, nodes: nodes.len(), only_for })
+        };
+        let is_open = |it: &Question| !it.is_tag() && it.min_usable.is_none() && it.service != UNNAMED;
+        Question::all(&plan.instances).into_iter().filter(is_open).filter_map(minority).collect()
+    }
+
     fn hosts(&self, matches: impl Fn(&HostPlan) -> bool) -> impl Iterator<Item = usize> {
         self.plan.hosts.iter().enumerate().filter(move |(_, host)| matches(host)).map(|(n, _)| n)
     }
@@ -217,11 +307,21 @@ impl WhatIf {
     /// Divides the failures into series, each of which is one run. A large cluster takes longer to form than to bear a failure, so
     /// several of its machines fail in one run, one after another.
     pub fn series(&self) -> Vec<Vec<Failure>> {
-        let is_of_machine = |failure: &Failure| matches!(failure.kind, FailureKind::PowerLoss | FailureKind::Reboot);
-        let (mut of_machines, others): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(is_of_machine);
+        let (mut of_machines, others): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(Failure::is_of_machine);
         of_machines.sort_by_key(|failure| failure.kind);
         let length = (self.plan.hosts.len() / HOSTS_PER_FAILURE).clamp(1, SERIES_MAX);
         of_machines.chunks(length).chain(others.chunks(1)).map(<[Failure]>::to_vec).collect()
+    }
+
+    /// Whether one machine of a cluster with series fails.
+    const fn is_small_part(&self, failure: &Failure) -> bool {
+        self.plan.hosts.len() >= 2 * HOSTS_PER_FAILURE && failure.is_of_machine()
+    }
+
+    /// How long a failure lasts in its run. Nothing changes while a large cluster waits for one machine, so that time is only counted.
+    fn simulated_us(&self, failure: &Failure) -> u64 {
+        let reacted_us = micros(self.plan.config().late_answer).max(REBOOT_OFF_US) + REACTION_US;
+        if self.is_small_part(failure) { self.for_us.min(reacted_us) } else { self.for_us }
     }
 
     /// Runs a series of failures. Each begins when all services are back from the one before.
@@ -234,23 +334,26 @@ impl WhatIf {
             return failures.chunks(1).flat_map(|failure| self.try_series(failure)).collect();
         }
 
-        // The first host of a region that only counts its nodes is a manager without saying so.
-        let founder = self.plan.hosts.first().filter(|host| host.location.is_none()).map(|_| 0);
-        let managers: BTreeSet<_> = self.hosts(|host| host.manager).chain(founder).collect();
-        let mut findings = Vec::new();
-        for (failure, time) in failures.iter().zip(times) {
-            let services: Vec<_> = outcome.services.iter().map(|service| during(service, &time)).collect();
-            findings.push(Finding {
+        let (managers, mut findings) = (self.managers(), Vec::new());
+        for (n, (failure, time)) in failures.iter().zip(times).enumerate() {
+            let mut services: Vec<_> = outcome.services.iter().map(|service| during(service, &time)).collect();
+            let simulated_us = self.simulated_us(failure);
+            let samples = services.iter_mut().flat_map(|service| &mut service.requests);
+            let later = samples.filter(|sample| sample.at_us >= time.start + simulated_us);
+            later.for_each(|sample| sample.at_us += self.for_us - simulated_us);
+            let finding = Finding {
                 kind: failure.kind,
-                target: failure.target.clone(),
+                target: String::new(),
                 services: impacts(&outcome.regions, &services),
+                minorities: self.minorities(failure),
                 no_manager_left: managers.iter().all(|manager| failure.hosts.contains(manager)),
                 violated: violated.clone(),
-            });
+            };
+            findings.extend(failure.targets.iter().map(|target| Finding { target: target.clone(), ..finding.clone() }));
 
             // Requests that still fail must not count for the next failure.
             let mut last = services.iter().filter_map(|service| service.requests.last());
-            let rest = failures.get(findings.len()..).unwrap_or_default();
+            let rest = failures.get(n + 1..).unwrap_or_default();
             if !rest.is_empty() && last.any(|sample| sample.ppm.iter().flatten().any(|ppm| *ppm < PPM)) {
                 findings.extend(self.try_series(rest));
                 break;
@@ -264,12 +367,13 @@ impl WhatIf {
         let mut plan = self.plan.clone();
         let mut times = Vec::new();
         let mut at_us = FAILURE_US;
-        for (id, Failure { hosts, what, .. }) in (0..).zip(failures.iter().cloned()) {
-            let until_us = at_us + self.for_us;
+        for (id, failure) in (0..).zip(failures) {
+            let (until_us, Failure { hosts, what, .. }) = (at_us + self.simulated_us(failure), failure.clone());
             let fault = Fault { id, at_us, until_us: Some(until_us), hosts, flap: None, what };
             let settle_us =
                 plan.instances.iter().map(|instance| instance.settle_us(std::slice::from_ref(&fault))).max();
-            let within_us = settle_us.unwrap_or_default() + AFTERMATH_US;
+            let aftermath_us = if self.is_small_part(failure) { REACTION_US } else { AFTERMATH_US };
+            let within_us = settle_us.unwrap_or_default() + aftermath_us;
             plan.faults.push(fault);
             plan.recovery = Recovery { at_us: until_us, within_us, ..Recovery::default() };
             plan.span_us = until_us + within_us;
@@ -297,14 +401,9 @@ fn unnamed_instances(plan: &Plan) -> Vec<Instance> {
     let mut instances = Vec::new();
     for load in plan.write_loads.iter().filter(|load| load.is_initial()) {
         let WriteKind::Scale { count } = load.what else { continue };
-        let instance = |host: &usize| Instance {
-            service: UNNAMED.to_owned(),
-            host: *host,
-            start_us: u64::from(START_MS) * 1_000,
-            is_container: false,
-            check: Some(Check::default()),
-            labels: plan.preference_labels(),
-        };
+        let (start_us, check) = (u64::from(START_MS) * 1_000, Some(Check::default()));
+        let instance =
+            |host: &usize| Instance { start_us, check, ..Instance::unnamed(*host, plan.preference_labels()) };
         instances.extend((0..count).flat_map(|_| load.by.iter().map(instance)));
     }
     instances

@@ -10,7 +10,7 @@ use clap::Args;
 use gossip_sim::report;
 use gossip_sim::results::outcome::Verdict;
 use gossip_sim::results::services::Question;
-use gossip_sim::what_if::{Finding, WhatIf};
+use gossip_sim::what_if::{Failure, Finding, WhatIf};
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use rayon::prelude::*;
 use serde_json::json;
@@ -103,15 +103,15 @@ pub(crate) fn what_if(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8>
 
 fn try_all(cluster: &WhatIf) -> Vec<Finding> {
     let series = cluster.series();
-    let count: usize = series.iter().map(Vec::len).sum();
+    let count: usize = series.iter().flatten().map(Failure::count).sum();
     let bar = ProgressBar::with_draw_target(Some(count as u64), ProgressDrawTarget::stderr());
     bar.tick();
     let done = AtomicUsize::new(0);
     let findings = series.par_iter().with_max_len(1).flat_map_iter(|failures| {
         let findings = cluster.try_series(failures);
-        bar.inc(failures.len() as u64);
-        let before = done.fetch_add(failures.len(), Ordering::Relaxed);
-        let now = before + failures.len();
+        bar.inc(findings.len() as u64);
+        let before = done.fetch_add(findings.len(), Ordering::Relaxed);
+        let now = before + findings.len();
         if now / PROGRESS_EVERY > before / PROGRESS_EVERY && !std::io::stderr().is_terminal() {
             note(&format!("{now} of {count} failures tried"));
         }

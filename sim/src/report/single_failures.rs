@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::grid::grid;
 use super::services::{NO_RESCHEDULING, disturbance, scope};
 use super::units;
-use crate::what_if::{FailureKind, Finding, Impact, State};
+use crate::what_if::{FailureKind, Finding, Impact, Minority, State};
 
 /// Results are the same if their times and shares differ by no more than this. The phases of checks and probes cause such differences.
 const SAME_MS: u64 = 1_000;
@@ -47,7 +47,7 @@ fn is_same(one: &Finding, other: &Finding) -> bool {
             && is_near(one.down_ms, other.down_ms)
             && one.failed_ppm.abs_diff(other.failed_ppm) <= SAME_PPM
     };
-    one.no_manager_left == other.no_manager_left
+    (one.no_manager_left, &one.minorities) == (other.no_manager_left, &other.minorities)
         && one.services.len() == other.services.len()
         && one.services.iter().zip(&other.services).all(is_same_impact)
 }
@@ -66,9 +66,10 @@ fn columns(group: &[&Finding]) -> [Vec<String>; 3] {
     });
 
     let Some(worst) = group.first() else { return Default::default() };
-    let mut down = lines(worst.down());
+    let named = |it: &Impact| (format!("{}{}", it.name, if it.container { CONTAINER } else { "" }), words(it));
+    let mut down = lines(worst.down().map(named).chain(worst.minorities.iter().map(remark)));
     down.extend(worst.no_manager_left.then(|| "no manager is left".to_owned()));
-    let disturbed = lines(worst.services.iter().filter(|impact| impact.state == State::Disturbed));
+    let disturbed = lines(worst.services.iter().filter(|impact| impact.state == State::Disturbed).map(named));
     let or_dash = |lines: Vec<String>| if lines.is_empty() { vec!["–".to_owned()] } else { lines };
     [failures.collect(), or_dash(down), or_dash(disturbed)]
 }
@@ -83,12 +84,16 @@ const fn kind_words(kind: FailureKind) -> &'static str {
     }
 }
 
+/// The name of a service, and the words about it.
+fn remark(Minority { name, left, nodes, only_for }: &Minority) -> (String, String) {
+    let scope = scope(&Vec::from_iter(only_for.iter().map(String::as_str)));
+    (name.clone(), format!("{left} of {nodes} left{scope}: down if it needs a quorum"))
+}
+
 /// Services with the same words share a line.
-fn lines<'a>(impacts: impl Iterator<Item = &'a Impact>) -> Vec<String> {
+fn lines(all: impl Iterator<Item = (String, String)>) -> Vec<String> {
     let mut by_words: Vec<(String, Vec<String>)> = Vec::new();
-    for impact in impacts {
-        let name = format!("{}{}", impact.name, if impact.container { CONTAINER } else { "" });
-        let words = words(impact);
+    for (name, words) in all {
         match by_words.iter_mut().find(|(known, _)| *known == words) {
             Some((_, names)) => names.push(name),
             None => by_words.push((words, vec![name])),
@@ -137,11 +142,13 @@ fn notes(findings: &[Finding]) -> String {
         0 => text.push_str(&format!("None of {all} takes a service down.\n")),
         _ => {
             let verb = if fatal == 1 { "takes" } else { "take" };
-            text.push_str(&format!(
-                "{fatal} of {all} {verb} a service down. A database's own failover is not simulated.\n"
-            ));
+            text.push_str(&format!("{fatal} of {all} {verb} a service down.\n"));
         }
     }
+    if findings.iter().any(|finding| !finding.minorities.is_empty()) {
+        text.push_str("That count leaves out quorums. Set `min_usable` to the number of nodes that a service needs.\n");
+    }
+    text.push_str("Dependencies between services and a database's own failover are not simulated.\n");
     for finding in findings {
         for rule in &finding.violated {
             text.push_str(&format!(

@@ -1,7 +1,7 @@
 //! `gossip-sim what-if`.
 
 use gossip_sim::scenario::Scenario;
-use gossip_sim::what_if::{Finding, WhatIf};
+use gossip_sim::what_if::{Failure, Finding, WhatIf};
 use serde_json::Value;
 
 use crate::files::File;
@@ -39,12 +39,57 @@ service = [
 fn each_machine_zone_region_and_link_fails_once() {
     let count = |file: &str| {
         let plan = Scenario::of_user("mine.toml", file).unwrap().plan("", 1).unwrap();
-        WhatIf::new(plan, 1).unwrap().series().concat().len()
+        WhatIf::new(plan, 1).unwrap().series().iter().flatten().map(Failure::count).sum::<usize>()
     };
     // The only zone of ams is that region.
     assert_eq!(count(TWO_REGIONS), 2 * 5 + 2 + 2 + 1);
     assert_eq!(count(SHOP), 2 * 4 + 2);
     assert_eq!(count("region = [{ name = 'paris', nodes = 3, zones = 3 }]"), 2 * 3 + 3);
+}
+
+#[test]
+fn machines_share_a_run_only_if_their_place_role_and_services_are_equal() {
+    let runs = |more: &str| {
+        let file =
+            format!("region = [{{ name = 'a', nodes = 6 }}]\nservice = [{{ name = 'web', hosts = 'all' }}{more}]");
+        let plan = Scenario::of_user("mine.toml", &file).unwrap().plan("", 1).unwrap();
+        WhatIf::new(plan, 1).unwrap().series().concat().len()
+    };
+    let db = |settings: &str| format!(", {{ name = 'db', hosts = 'a-2' }}, {{ name = 'db', hosts = 'a-3'{settings} }}");
+    let files = [String::new(), db(""), db(", tags = ['primary']"), db(", start_ms = 1"), db(", endpoints = 2")];
+    assert_eq!(files.map(|more| runs(&more)), [4, 6, 8, 8, 8]);
+}
+
+#[test]
+#[ignore = "long"]
+fn service_is_down_below_its_min_usable_and_gets_a_remark_without_one() {
+    let etcd = |more: &str| {
+        TWO_REGIONS.replace(
+            "service = [",
+            &format!("service = [{{ name = 'etcd', hosts = ['f2', 'f3', 'a2'], tags = ['v3']{more} }},"),
+        )
+    };
+    let run = |name: &str, more: &str| {
+        let file = File::new(name, &etcd(more));
+        let flags = ["--fail-if-down", "--except", "db,queue", "--json", "result.json"];
+        let (code, text, _) = file.sim("what-if", &[&BRIEF[..], &flags].concat());
+        let result: Value = serde_json::from_slice(&std::fs::read(file.dir().join("result.json")).unwrap()).unwrap();
+        (code, text, result)
+    };
+
+    let (code, text, result) = run("what-if-remark", "");
+    assert_eq!(code, 0, "{text}");
+    for part in ["etcd: 1 of 3 left: down if it needs a quorum", "etcd: 1 of 3 left for clients in ams", "Dependencies"]
+    {
+        assert!(text.contains(part), "{part} in:\n{text}");
+    }
+    assert_eq!(failure(&result, "power-loss", "f3")["minorities"], Value::Null);
+
+    let (code, text, result) = run("what-if-min-usable", ", min_usable = 2");
+    assert!(code == 1 && !text.contains("etcd: 1 of 3"), "{text}");
+    assert_eq!(down(&result, "zone-lost", "fra/b"), ["etcd", "primary.db", "v3.etcd"]);
+    assert_eq!(down(&result, "power-loss", "f3"), [""; 0]);
+    assert_eq!(failure(&result, "link-broken", "fra – ams")["services"][0]["only_for"][0], "ams");
 }
 
 #[test]

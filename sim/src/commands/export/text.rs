@@ -8,7 +8,7 @@ use anyhow::bail;
 use gossip_sim::scenario::instances::{Check, START_MS};
 use gossip_sim::scenario::nodes::{NO_REGION, ONLY_REGION};
 use gossipd::api::{CHECK_FALL_LABEL, CHECK_INTERVAL_LABEL, CHECK_RISE_LABEL, Endpoint, Member, Offer};
-use gossipd::record::near::{PREFER_LABEL, PREFER_MIN_LABEL, Preference, tags, weight};
+use gossipd::record::near::{PREFER_LABEL, PREFER_MIN_LABEL, Preference, min_usable, tags, weight};
 use gossipd::record::network::{EndpointState, Protocol};
 use gossipd::record::{Availability, Role, Status};
 use gossipd_core::health::Source;
@@ -303,6 +303,7 @@ fn settings(endpoint: &Endpoint) -> Settings {
         lines.push(format!("prefer = \"{}\"", preference.word()));
         lines.extend(number(PREFER_MIN_LABEL).map(|count| format!("prefer_min = {count}")));
     }
+    lines.extend(min_usable(labels).map(|count| format!("min_usable = {count}")));
     lines.push(format!("start_ms = {START_MS}"));
 
     let source = Source::of(labels);

@@ -20,11 +20,15 @@ use crate::skip::skip;
 use crate::what_if::down;
 
 /// The name, the zone and the service of each machine.
+type Fleet = [(&'static str, &'static str, &'static str)];
+
 const MACHINES: [(&str, &str, &str); 4] =
     [("web1", "a", "web"), ("web2", "a", "web"), ("web3", "a", "web"), ("db1", "b", "db")];
+const ETCD: [(&str, &str, &str); 3] = [("etcd1", "a", "etcd"), ("etcd2", "a", "etcd"), ("etcd3", "b", "etcd")];
 const SERVICES: [&str; 2] = ["db", "web"];
 
 struct Machine {
+    fleet: &'static Fleet,
     number: usize,
     namespace: Namespace,
     /// The daemon and the service, while the machine is on.
@@ -32,12 +36,12 @@ struct Machine {
 }
 
 impl Machine {
-    fn new(switch: &Namespace, number: usize) -> Self {
-        let (name, zone, _) = MACHINES[number];
+    fn new(switch: &Namespace, fleet: &'static Fleet, number: usize) -> Self {
+        let (name, zone, _) = fleet[number];
         let address = format!("ip addr add {}/16 dev eth1", hosts::v4(number + 1));
         let namespace = hosts::connected(switch, number + 1, name, &address).unwrap();
         namespace.sh(&format!("umask 022; printf '[labels]\\nzone = \"{zone}\"\\n' >/run/gossipd.toml")).unwrap();
-        let mut machine = Self { number, namespace, processes: Vec::new() };
+        let mut machine = Self { fleet, number, namespace, processes: Vec::new() };
         machine.boot();
         machine
     }
@@ -63,7 +67,7 @@ impl Machine {
     fn boot(&mut self) {
         self.namespace.sh("ip link set eth1 up").unwrap();
         let launch = Launch {
-            hostname: MACHINES[self.number].0,
+            hostname: self.fleet[self.number].0,
             profile: "",
             config: "/run/gossipd.toml".as_ref(),
             state_dir: "/run/state".as_ref(),
@@ -73,9 +77,32 @@ impl Machine {
         };
         let mut daemon = launch.command(self.command(&gossipd())).spawn().unwrap();
         wait_for_api(&mut daemon, &self.socket()).unwrap();
-        let script = "import socket; server = socket.create_server(('', 80))\nwhile True: server.accept()[0].close()";
-        let service = self.command("python3".as_ref()).args(["-c", script]).stdin(Stdio::null()).spawn().unwrap();
-        self.processes = vec![daemon, service];
+        self.processes = vec![daemon, self.server().stdin(Stdio::null()).spawn().unwrap()];
+    }
+
+    /// It listens on port 80.
+    fn server(&self) -> Command {
+        let (name, _, service) = self.fleet[self.number];
+        if service != "etcd" {
+            let script =
+                "import socket; server = socket.create_server(('', 80))\nwhile True: server.accept()[0].close()";
+            let mut python = self.command("python3".as_ref());
+            python.args(["-c", script]);
+            return python;
+        }
+        let peer = |number: usize| format!("http://{}:2380", hosts::v4(number + 1));
+        let members =
+            Vec::from_iter(self.fleet.iter().enumerate().map(|(n, (name, ..))| format!("{name}={}", peer(n))));
+        let mut etcd = self.command("etcd".as_ref());
+        etcd.args(["--name", name, "--data-dir", "/run/etcd", "--initial-cluster", &members.join(",")]);
+        etcd.args(["--listen-peer-urls", &peer(self.number), "--initial-advertise-peer-urls", &peer(self.number)]);
+        etcd.args(["--listen-client-urls", "http://0.0.0.0:80", "--advertise-client-urls", "http://127.0.0.1:80"]);
+        etcd.stderr(Stdio::null());
+        etcd
+    }
+
+    fn etcd_takes_write(&self) -> bool {
+        self.namespace.sh("etcdctl --endpoints http://127.0.0.1:80 --command-timeout 2s put key value").is_ok()
     }
 
     fn lose_power(&mut self) {
@@ -140,22 +167,46 @@ fn gossipd() -> PathBuf {
 
 fn wait_until_all_serve(machines: &[Machine]) {
     let end = Instant::now() + Duration::from_secs(180);
-    while !machines.iter().all(|machine| machine.usable("").len() == MACHINES.len() && machine.unserved().is_empty()) {
+    let serves = |machine: &Machine| {
+        let answers = if machine.fleet == ETCD { machine.etcd_takes_write() } else { machine.unserved().is_empty() };
+        answers && machine.usable("").len() == machine.fleet.len()
+    };
+    while !machines.iter().all(serves) {
         assert!(Instant::now() < end, "not all endpoints are usable");
         sleep(Duration::from_millis(200));
     }
 }
 
-fn form_cluster(switch: &Namespace) -> Vec<Machine> {
-    let machines: Vec<_> = (0..MACHINES.len()).map(|number| Machine::new(switch, number)).collect();
+fn register(machine: &Machine, mut labels: Value) {
+    let service = machine.fleet[machine.number].2;
+    labels["gossipd.check"] = "tcp://127.0.0.1:80".into();
+    let endpoint = json!({ "service": { "name": service }, "task": service, "labels": labels });
+    machine.request("PUT", "/v1/networks/host/endpoints", &json!({ "endpoints": [endpoint] }));
+}
+
+/// The table or the JSON of `what-if` about the cluster of this machine.
+fn what_if(machine: &Machine, flags: &[&str]) -> String {
+    let file = File::new(&format!("rehearsal-{}", machine.fleet[0].0), "");
+    let (code, _, stderr) = file.sim("export", &["--socket", machine.socket().to_str().unwrap()]);
+    assert_eq!((code, stderr.as_str()), (0, ""));
+    let (code, text, stderr) = file.sim("what-if", flags);
+    assert_eq!(code, 0, "{text}{stderr}");
+    text
+}
+
+/// None: this machine cannot run real daemons.
+fn switch() -> Option<Namespace> {
+    let switch = if gossipd().exists() { hosts::switch() } else { Err("needs the program gossipd".to_owned()) };
+    switch.inspect_err(|why| skip(why)).ok()
+}
+
+fn form_cluster(switch: &Namespace, fleet: &'static Fleet) -> Vec<Machine> {
+    let machines: Vec<_> = (0..fleet.len()).map(|number| Machine::new(switch, fleet, number)).collect();
     let token = machines[0].request("POST", "/v1/cluster/init", &json!({}))["worker_token"].clone();
     for machine in &machines[1..] {
         machine.request("POST", "/v1/cluster/join", &json!({ "token": token, "remotes": [hosts::v4(1)] }));
     }
-    for (machine, (.., service)) in machines.iter().zip(MACHINES) {
-        let endpoint = json!({ "service": { "name": service }, "task": service, "labels": { "gossipd.check": "tcp://127.0.0.1:80" } });
-        machine.request("PUT", "/v1/networks/host/endpoints", &json!({ "endpoints": [endpoint] }));
-    }
+    machines.iter().for_each(|machine| register(machine, json!({})));
     wait_until_all_serve(&machines);
     machines
 }
@@ -164,19 +215,9 @@ fn form_cluster(switch: &Namespace) -> Vec<Machine> {
 #[ignore = "needs root and tools"]
 fn failures_of_a_real_cluster_take_down_the_services_that_what_if_names() {
     let _turn = Turn::take();
-    let switch = match hosts::switch() {
-        Ok(switch) if gossipd().exists() => switch,
-        Ok(_) => return skip("needs the program gossipd"),
-        Err(why) => return skip(&why),
-    };
-    let mut machines = form_cluster(&switch);
-
-    let file = File::new("rehearsal", "");
-    let (code, _, stderr) = file.sim("export", &["--socket", machines[1].socket().to_str().unwrap()]);
-    assert_eq!((code, stderr.as_str()), (0, ""));
-    let (code, text, stderr) = file.sim("what-if", &["--json", "-"]);
-    assert_eq!(code, 0, "{text}{stderr}");
-    let result = serde_json::from_str(&text).unwrap();
+    let Some(switch) = switch() else { return };
+    let mut machines = form_cluster(&switch, &MACHINES);
+    let result = serde_json::from_str(&what_if(&machines[1], &["--json", "-"])).unwrap();
 
     let failures: [(&str, &str, &[usize], &[&str]); 3] =
         [("power-loss", "db1", &[3], &["db"]), ("reboot", "web2", &[1], &[]), ("zone-lost", "a", &[0, 1, 2], &["web"])];
@@ -193,6 +234,30 @@ fn failures_of_a_real_cluster_take_down_the_services_that_what_if_names() {
         }
         wait_until_all_serve(&machines);
     }
+}
+
+#[test]
+#[ignore = "needs root and tools"]
+fn table_names_the_failure_that_takes_the_quorum_of_a_real_etcd() {
+    let _turn = Turn::take();
+    let Some(switch) = switch() else { return };
+    if switch.sh("command -v etcd && command -v etcdctl").is_err() {
+        return skip("needs etcd");
+    }
+    let mut machines = form_cluster(&switch, &ETCD);
+    let table = what_if(&machines[2], &["--fail-if-down"]);
+    let first_row = table.lines().nth(3).unwrap();
+    assert!(first_row.starts_with("zone lost: a") && first_row.contains("etcd: 1 of 3 left: down if it"), "{table}");
+
+    register(&machines[2], json!({ "gossipd.min-usable": "2" }));
+    wait_until_all_serve(&machines);
+    let result = serde_json::from_str(&what_if(&machines[2], &["--json", "-"])).unwrap();
+    assert_eq!([down(&result, "power-loss", "etcd1"), down(&result, "zone-lost", "a")], [vec![], vec!["etcd"]]);
+
+    machines[0].lose_power();
+    assert!((0..60).any(|_| machines[2].etcd_takes_write()), "two members have no leader");
+    machines[1].lose_power();
+    assert!((0..3).all(|_| !machines[2].etcd_takes_write()), "one member takes a write");
 }
 
 #[test]
