@@ -45,6 +45,7 @@ use toml::{Table, Value};
 use self::file::{File, RegionFile, SweepRange};
 use self::mistake::Mistake;
 use self::plan::Plan;
+pub use self::regions::NODES_MAX;
 use crate::results::aggregate::SweepBound;
 
 /// Longer lines of error messages are cut.

@@ -33,7 +33,7 @@ pub(super) struct Regions {
 }
 
 /// Nodes in a scenario, at most. 10,000 need some gigabytes of memory.
-const NODES_MAX: usize = 10_000;
+pub const NODES_MAX: usize = 10_000;
 
 fn too_many(nodes: usize) -> String {
     format!("{nodes} nodes are too many: a scenario has at most {NODES_MAX}")

@@ -134,6 +134,8 @@ fn lists_that_are_missing_or_outdated_are_refused() {
         (vec![members.clone()], "has no list of endpoints"),
         (vec![json!({ "revision": 1, "isolated_ms": 5, "members": members }), json!([])], "this node is isolated"),
         (vec![json!({ "title": "forbidden" })], "saved.json: this JSON is none of the responses"),
+        (vec![json!({ "members": vec![json!({}); 1_000] })], "missing field"),
+        (vec![json!(vec![json!({ "a": 1 }); 1_000])], "none of the responses"),
     ] {
         let (code, text, stderr) = export(&file, &documents);
         assert!(code == 2 && text.is_empty() && stderr.contains(expected), "{stderr}");

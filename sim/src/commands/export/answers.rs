@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use gossip_sim::scenario::{FILE_MIB_MAX, read_limited};
+use gossip_sim::scenario::{FILE_MIB_MAX, NODES_MAX, read_limited};
 use gossipd::api::{Endpoint, Endpoints, Member, Members, Network, Networks, ProfileStatus, SelfInfo};
 use gossipd::record::decode_text;
-use serde_json::{Value, from_value};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Deserializer, from_str};
 use testkit::http::http;
 
 const PATHS: [&str; 5] = ["/v1/self", "/v1/members", "/v1/endpoints", "/v1/networks", "/v1/status/profile"];
@@ -21,6 +23,19 @@ pub(super) struct Answers {
     pub(super) restart_grace_s: Option<u16>,
     /// A list of endpoints was among the answers, if only an empty one.
     has_endpoints: bool,
+}
+
+/// The keys that tell the kind of a document, or of the first item of a list. Its values stay unread, as they may be anything.
+#[derive(Default, Deserialize)]
+struct Keys {
+    members: Option<IgnoredAny>,
+    incarnation: Option<IgnoredAny>,
+    endpoints: Option<IgnoredAny>,
+    task_aliases: Option<IgnoredAny>,
+    networks: Option<IgnoredAny>,
+    attached: Option<IgnoredAny>,
+    selected_by: Option<IgnoredAny>,
+    hostname: Option<IgnoredAny>,
 }
 
 impl Answers {
@@ -59,39 +74,43 @@ impl Answers {
 
     /// Takes one JSON document after another.
     fn take_all(&mut self, text: &str) -> anyhow::Result<()> {
-        serde_json::Deserializer::from_str(text)
-            .into_iter()
-            .try_for_each(|value| self.take(value.context("this is no JSON")?))
+        let (mut documents, mut start) = (Deserializer::from_str(text).into_iter::<IgnoredAny>(), 0);
+        while documents.next().transpose().context("this is no JSON")?.is_some() {
+            let end = documents.byte_offset();
+            self.take(text.get(start..end).unwrap_or_default().trim_start())?;
+            start = end;
+        }
+        if self.members.len() > NODES_MAX {
+            bail!("this JSON has {} members, and the simulator runs {NODES_MAX} at most", self.members.len());
+        }
+        Ok(())
     }
 
     /// Tells the kind of a document by a key that only this kind has.
-    fn take(&mut self, value: Value) -> anyhow::Result<()> {
-        let has = |key: &str| value.get(key).is_some();
-        let first_has = |key: &str| value.get(0).is_some_and(|first| first.get(key).is_some());
-        if has("members") {
-            let Members { members, isolated_ms, .. } = from_value(value)?;
-            if isolated_ms.is_some() {
-                bail!("this node is isolated, so its lists may be outdated; export on another node");
+    fn take(&mut self, text: &str) -> anyhow::Result<()> {
+        let items = text.strip_prefix('[').map(str::trim_start);
+        let keys = Deserializer::from_str(items.unwrap_or(text)).into_iter::<Keys>().next();
+        match (items, keys.and_then(Result::ok).unwrap_or_default()) {
+            (None, Keys { members: Some(_), .. }) => {
+                let Members { members, isolated_ms, .. } = from_str(text)?;
+                if isolated_ms.is_some() {
+                    bail!("this node is isolated, so its lists may be outdated; export on another node");
+                }
+                self.members = members;
             }
-            self.members = members;
-        } else if first_has("incarnation") {
-            self.members = from_value(value)?;
-        } else if has("endpoints") {
-            (self.endpoints, self.has_endpoints) = (from_value::<Endpoints>(value)?.endpoints, true);
-        } else if first_has("task_aliases") {
-            (self.endpoints, self.has_endpoints) = (from_value(value)?, true);
-        } else if value.as_array().is_some_and(Vec::is_empty) {
-            self.has_endpoints = true;
-        } else if has("networks") {
-            self.networks = Some(from_value::<Networks>(value)?.networks);
-        } else if first_has("attached") {
-            self.networks = Some(from_value(value)?);
-        } else if has("selected_by") {
-            self.profile = Some(from_value::<ProfileStatus>(value)?.name);
-        } else if has("cluster") && has("hostname") {
-            self.take_self(from_value(value)?)?;
-        } else {
-            bail!("this JSON is none of the responses of {}", PATHS.join(", "));
+            (Some(_), Keys { incarnation: Some(_), .. }) => self.members = from_str(text)?,
+            (None, Keys { endpoints: Some(_), .. }) => {
+                (self.endpoints, self.has_endpoints) = (from_str::<Endpoints>(text)?.endpoints, true);
+            }
+            (Some(_), Keys { task_aliases: Some(_), .. }) => {
+                (self.endpoints, self.has_endpoints) = (from_str(text)?, true)
+            }
+            (Some("]"), _) => self.has_endpoints = true,
+            (None, Keys { networks: Some(_), .. }) => self.networks = Some(from_str::<Networks>(text)?.networks),
+            (Some(_), Keys { attached: Some(_), .. }) => self.networks = Some(from_str(text)?),
+            (None, Keys { selected_by: Some(_), .. }) => self.profile = Some(from_str::<ProfileStatus>(text)?.name),
+            (None, Keys { hostname: Some(_), incarnation: None, .. }) => self.take_self(from_str(text)?)?,
+            _ => bail!("this JSON is none of the responses of {}", PATHS.join(", ")),
         }
         Ok(())
     }
