@@ -30,7 +30,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::SelfDown => ("S8@patient", "M4"),
         Mutant::LongDatagram => ("S32@100-patient", "Q1"),
         Mutant::NoIndirectProbes => ("S9b@patient", "suspicions"),
-        Mutant::NoDetours => ("S46@16", "D8"),
+        Mutant::NoDetours => ("hunt", "D8"),
         Mutant::FalsePause => ("S2@25-patient", "D1"),
         Mutant::NoRefutation => ("S8@patient", "downs_per_pair_max"),
         Mutant::NeverIsolated => ("S5@16-patient", "D7"),
@@ -47,7 +47,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::SkipStore => ("S45@all-die-patient", "A1"),
         Mutant::EarlyJoin => ("S45@target-down-patient", "Joined"),
         Mutant::NoSpecSync => ("S4b@patient", "A2"),
-        Mutant::NoDeletionHandover => ("S46@5", "A5"),
+        Mutant::NoDeletionHandover => ("hunt", "A5"),
         Mutant::FalseAcks => ("S45b@25-patient", "Acks"),
         Mutant::HideSpecEvents => ("S45b@25-patient", "Events"),
         Mutant::WallClock => ("S28b@patient", "A4"),
@@ -70,7 +70,7 @@ pub const fn detector(mutant: Mutant) -> Detector {
         Mutant::ResumeTooOld => ("S44@16-patient", "P4"),
         Mutant::KeepAllChanges => ("S44@16-patient", "Q3"),
         Mutant::ReadyBeforeTable => ("S23b@patient", "P5"),
-        Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync | Mutant::HearingEndsIsolation => ("S46@5", "Answers"),
+        Mutant::ResultsWaitForDisk | Mutant::TrustFirstSync | Mutant::HearingEndsIsolation => ("hunt", "Answers"),
         Mutant::TrustEmptyNetwork | Mutant::IgnoreClaims | Mutant::AdmitStrangers | Mutant::SkipMark => {
             ("hunt", "Told")
         }
@@ -100,12 +100,8 @@ pub fn search(mutant: Mutant, seeds: u64) -> Result<SearchResult, String> {
     let (scenario, variant) = catalogue::find(scenario)?;
     let variant = variant.unwrap_or_else(|| scenario.default_variant());
     let mut also = BTreeSet::new();
-    // Only the full runs of a hunt have all kinds of faults. But strangers and turns have episodes of the short runs, which cost a tenth.
-    let (count, step) = match mutant {
-        Mutant::AdmitStrangers | Mutant::SkipMark => (seeds * FULL_EVERY, 1),
-        _ => (seeds, if is_hunt { FULL_EVERY } else { 1 }),
-    };
-    for seed in (1..=count).map(|number| number * step) {
+    // Nine seeds in ten of a hunt are short runs, which cost a tenth.
+    for seed in 1..=if is_hunt { seeds * FULL_EVERY } else { seeds } {
         let outcome = run_mutant(&scenario.plan(&variant, seed)?, mutant);
         let checks = outcome.checks.iter().filter(|check| check.failed > 0).map(|check| &check.name);
         let bounds =

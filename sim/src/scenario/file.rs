@@ -432,17 +432,8 @@ pub struct File {
     /// One sentence about the purpose.
     #[serde(default)]
     pub about: String,
-    /// The generator: `hunt`, `random-faults` or `exhaustive-partitions`.
+    /// The generator: `hunt` or `exhaustive-partitions`. With several `nodes`, each seed of a hunt is a full run of that size.
     pub generate: Option<String>,
-    /// With `random-faults`: in some runs, new managers found the cluster apart from each other.
-    #[serde(default)]
-    pub founders: bool,
-    /// With `random-faults`: some runs have `forget_after`. In some runs all machines are replaced, and old disks return.
-    #[serde(default)]
-    pub turnover: bool,
-    /// With random faults: services with checks and leases run on all hosts, and daemons restart together.
-    #[serde(default)]
-    pub checked_services: bool,
     /// Regions with names.
     #[serde(default)]
     pub region: Vec<RegionFile>,

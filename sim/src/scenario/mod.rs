@@ -5,7 +5,7 @@
 //!
 //! * `file`: the format; `kinds`: the kinds of events; `mistake`: errors with their line and the nearest valid word;
 //! * `regions`, `nodes`, `select`: hosts by region, by name and by selector; `named_services`: `[[service]]`; `resolve`: from a file to a plan;
-//! * `hunt`, `random_faults`, `random_pressure`, `random_regions`, `random_services`, `random_turnover`, `exhaustive_partitions`: generated scenarios;
+//! * `hunt`, `exhaustive_partitions`: generated scenarios;
 //! * `catalogue`: the list of all scenarios; `default_profile`: their twins with `patient`;
 //! * `plan`: the plan; `instances`, `periods`: its named services; `write_workload`, `service_workload`, `watch_workload`: its writes, generated services and local watchers; `program`, `task_hosts`: a user's program.
 
@@ -22,11 +22,6 @@ pub mod nodes;
 pub mod periods;
 pub mod plan;
 pub mod program;
-pub mod random_faults;
-mod random_pressure;
-mod random_regions;
-mod random_services;
-mod random_turnover;
 mod recovery_time;
 mod regions;
 mod resolve;

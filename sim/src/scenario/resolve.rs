@@ -24,7 +24,7 @@ use super::select::SelectorContext;
 use super::task_hosts::{Steps, TaskHost};
 use super::watch_workload::WatcherPlan;
 use super::write_workload::{FIRST_ENDPOINTS_ID, FORMED_US, NETWORK, SCALE_MAX, WriteKind, WriteLoad};
-use super::{hunt, named_services, random_faults, random_pressure, random_regions, random_services, random_turnover};
+use super::{hunt, named_services};
 use crate::results::metrics::FIGURES;
 use crate::results::outcome::Protocol;
 use crate::world::rng::{Purpose, RngStreams};
@@ -44,22 +44,13 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
     let rng = RngStreams::new(seed);
     let regions = Regions::new(&file.region, &file.node, file.nodes, &file.network)?;
     let context = SelectorContext { rng, regions: &regions, groups: &file.groups };
-    let (has_names, is_random) = (!regions.names().is_empty(), file.generate.as_deref() == Some("random-faults"));
+    let has_names = !regions.names().is_empty();
     let hosts = all_hosts(file, &context, has_names)?;
     let instances = named_services::instances(file, &context)?;
-    let Events { mut faults, mut operator_actions, mut write_loads, steps } = events(file, &context, &instances)?;
-    if is_random {
-        let founders = if file.founders { file.start.managers } else { 0 };
-        faults.extend(random_faults::faults(rng, regions.hosts(), founders));
-        faults.extend(random_pressure::faults(rng, regions.hosts()));
-        if file.start.attached.is_some() || has_names {
-            write_loads.extend(random_faults::write_loads(rng, regions.hosts()));
-        }
-        operator_actions.extend(random_faults::operator_actions(rng, regions.hosts(), file.start.managers));
-    }
+    let Events { faults, operator_actions, write_loads, steps } = events(file, &context, &instances)?;
     let recovery = recovery(file, &context, (&faults, &instances), last_us(&hosts, &operator_actions, &write_loads))?;
     let span_us = span_us(file, &recovery, has_names)?;
-    let mut plan = Plan {
+    let plan = Plan {
         scenario: format!("{label} {}", file.name).trim_end().to_owned(),
         about: file.about.clone(),
         seed,
@@ -67,7 +58,7 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         measure_from_us: file.measure_from_s * SECOND_US,
         protocol: Protocol::Gossipd,
         profile: file.profile.unwrap_or_default(),
-        is_profile_assumed: file.profile.is_none() && file.number.is_empty() && !is_random,
+        is_profile_assumed: file.profile.is_none() && file.number.is_empty(),
         down_after_ms: file.down_after_ms,
         restart_grace_s: file.restart_grace_s,
         forget_after_us: None,
@@ -92,13 +83,13 @@ pub(super) fn resolve(file: &File, label: &str, seed: u64) -> Result<(Plan, Vec<
         hunt: None,
         hosts,
     };
-    if is_random {
-        vary(&mut plan, file, rng, has_names);
+    match file.generate.as_deref() {
+        Some("hunt") => Ok((hunt::draw(plan), steps)),
+        None => Ok((plan, steps)),
+        Some(other) => {
+            Err(Mistake::from(unknown("generator", other, ["hunt", "exhaustive-partitions"])).within("generate"))
+        }
     }
-    if file.generate.as_deref() == Some("hunt") {
-        plan = hunt::draw(Plan { hosts: Vec::new(), ..plan });
-    }
-    Ok((plan, steps))
 }
 
 #[derive(Default)]
@@ -221,22 +212,6 @@ pub(super) fn program(
         run: run.clone(),
         services: file.services.clone(),
     }))
-}
-
-/// Lets a random plan choose its profile, replace its machines, spread them over regions, and run services. `has_names`: the file names its regions.
-fn vary(plan: &mut Plan, file: &File, rng: RngStreams, has_names: bool) {
-    if file.profile.is_none() {
-        plan.profile = random_faults::profile(rng);
-    }
-    if file.turnover {
-        random_turnover::add(plan, rng, file.start.managers);
-    }
-    if file.network.latency_us.is_none() && !has_names {
-        random_regions::add(plan, rng);
-    }
-    if file.checked_services {
-        random_services::add(plan, rng);
-    }
 }
 
 /// The bounds on figures.

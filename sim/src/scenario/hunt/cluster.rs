@@ -10,15 +10,17 @@ use crate::scenario::service_workload::ServicesPlan;
 use crate::scenario::watch_workload::WatcherPlan;
 
 impl Draft {
-    pub(super) fn draw_cluster(&mut self, is_long: bool) {
+    pub(super) fn draw_cluster(&mut self, is_long: bool, size: Option<usize>) {
         // Most rules of the failure detector differ for two, three and four nodes. Lists of over 16 members are synced in parts.
-        self.nodes = match self.below(100) {
+        let drawn = match self.below(100) {
             _ if is_long => 3 + self.below(3),
             0..7 => 2,
             7..80 => 3 + self.below(3),
             80..98 => 6 + self.below(4),
+            _ if self.chance(20) => 21 + self.below(20),
             _ => 17 + self.below(4),
         };
+        self.nodes = size.unwrap_or(drawn);
         self.managers = 1 + self.below(self.nodes.min(3));
         self.draw_hosts(25, 25);
         self.draw_network(70);
@@ -63,6 +65,11 @@ impl Draft {
 
         let count = 2 + self.below(self.nodes.min(4) - 1);
         let regions: Vec<_> = (0..self.nodes).map(|host| if host < count { host } else { self.below(count) }).collect();
+        self.draw_distances(count, &regions);
+    }
+
+    /// Puts the hosts into `count` regions, in the order of `regions` from any host on.
+    pub(super) fn draw_distances(&mut self, count: usize, regions: &[usize]) {
         let first = self.below(self.nodes);
         for (host, region) in self.plan.hosts.iter_mut().zip(regions.iter().cycle().skip(first)) {
             host.region = *region;

@@ -8,6 +8,7 @@ use std::ops::Range;
 use gossipd::record::Role;
 
 use super::faults::FaultKind;
+use super::lasting::KILL;
 use super::parts::{Aim, CallKind, Moment};
 use super::work::WorkKind;
 use super::{Draft, MS, SECOND_US};
@@ -45,10 +46,20 @@ enum Episode {
     OldDisk,
     /// Deploys of one service begin together, and take turns. Some of the runs of `Attach` are of this kind.
     Deploys,
+    /// New managers start apart from each other, as founders do.
+    Founders,
+    /// All machines are replaced one by one, and then an old disk returns.
+    Renewal,
+    /// A cluster is calm for long enough that each answer about a service has to be right, and then meets a trouble.
+    Answers,
+    /// The link between two regions breaks, and a third region reaches both.
+    Bridge,
+    /// A fault outlasts the times of the profile, often right after another fault.
+    Outlast,
 }
 
-/// Kinds with more ways to go wrong are in it twice.
-const EPISODES: [Episode; 17] = [
+/// Kinds with more ways to go wrong are in it more often.
+const EPISODES: [Episode; 24] = [
     Episode::Storm,
     Episode::Transition,
     Episode::Transition,
@@ -66,6 +77,13 @@ const EPISODES: [Episode; 17] = [
     Episode::Outage,
     Episode::OldDisk,
     Episode::OldDisk,
+    Episode::Founders,
+    Episode::Renewal,
+    Episode::Answers,
+    Episode::Bridge,
+    Episode::Outlast,
+    Episode::Outlast,
+    Episode::Outlast,
 ];
 
 /// Faults that end a process or take its identity.
@@ -92,8 +110,7 @@ const WITHDRAWN_US: u64 = 5 * SECOND_US;
 /// Nodes have collected a deletion after two rounds of their clean-up.
 const COLLECTED_US: u64 = 22 * SECOND_US;
 
-const KILL: What = What::Kill { disk: Disk::Intact, new_address: false, announce_s: None };
-const REPLACEMENT: What = What::Crash { disk: Disk::Wiped, new_address: false };
+pub(super) const REPLACEMENT: What = What::Crash { disk: Disk::Wiped, new_address: false };
 
 impl Draft {
     /// Returns the length of the run.
@@ -110,7 +127,9 @@ impl Draft {
                 self.work_kinds.extend([WorkKind::Roles, WorkKind::CaRotation])
             }
             // A backup from before a rotation is of no use.
-            Episode::OldDisk => self.work_kinds = vec![WorkKind::Labels, WorkKind::Registers, WorkKind::Endpoints],
+            Episode::OldDisk | Episode::Renewal => {
+                self.work_kinds = vec![WorkKind::Labels, WorkKind::Registers, WorkKind::Endpoints];
+            }
             _ => {}
         }
         self.keep_compatible_kinds();
@@ -121,7 +140,8 @@ impl Draft {
         if episode == Episode::Outage {
             at_us += REGISTERED_US;
         }
-        let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk | Episode::Stranger | Episode::Deploys);
+        let is_slow = matches!(episode, Episode::Flapping | Episode::OldDisk | Episode::Stranger | Episode::Deploys)
+            || matches!(episode, Episode::Founders | Episode::Renewal | Episode::Answers | Episode::Bridge);
         for _ in 0..if is_slow { 1 } else { self.within(1..7) } {
             at_us = self.episode(episode, at_us) + self.around(100 * MS..2 * SECOND_US);
         }
@@ -136,13 +156,18 @@ impl Draft {
         self.nodes = self.one_of(&[2, 3, 3, 3, 3, 4, 4, 5]);
         self.nodes +=
             usize::from(matches!(episode, Episode::Turnover | Episode::Attach | Episode::Flapping) && self.nodes < 4);
-        if episode == Episode::Stranger {
-            self.nodes = self.nodes.max(4) + self.below(2);
+        match episode {
+            Episode::Stranger => self.nodes = self.nodes.max(4) + self.below(2),
+            Episode::Founders | Episode::Renewal | Episode::Answers => self.nodes = self.nodes.max(3),
+            Episode::Bridge => self.nodes = 5 + self.below(2),
+            Episode::Outlast => self.nodes = self.one_of(&[2, 2, 3, 3, 4, 5]),
+            _ => {}
         }
         self.managers = match episode {
-            Episode::Backlog | Episode::Rights | Episode::Stranger | Episode::Rotation => {
+            Episode::Backlog | Episode::Rights | Episode::Stranger | Episode::Rotation | Episode::Founders => {
                 self.nodes.min(2 + self.below(2))
             }
+            Episode::Renewal => (self.nodes - 1).min(2 + self.below(2)),
             Episode::OldDisk if self.chance(60) => 1,
             _ => 1 + self.below(self.nodes.min(3)),
         };
@@ -170,6 +195,11 @@ impl Draft {
             Episode::Flapping => return self.flapping(at_us),
             Episode::OldDisk => return self.old_disk(at_us),
             Episode::Deploys => return self.deploys(at_us),
+            Episode::Founders => return self.founders(at_us),
+            Episode::Renewal => return self.renewal(at_us),
+            Episode::Answers => return self.doubtful_answers(at_us + REGISTERED_US),
+            Episode::Bridge => return self.bridge(at_us),
+            Episode::Outlast => return self.outlast(at_us),
         }
         time.end
     }

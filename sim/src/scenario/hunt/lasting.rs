@@ -34,8 +34,8 @@ const SILENCES: [FaultKind; 5] =
 /// The first hosts know each other by this time, also across regions.
 const JOINED_US: u64 = 3 * SECOND_US;
 
-const KILL: What = What::Kill { disk: Disk::Intact, new_address: false, announce_s: None };
-const CRASH: What = What::Crash { disk: Disk::Intact, new_address: false };
+pub(super) const KILL: What = What::Kill { disk: Disk::Intact, new_address: false, announce_s: None };
+pub(super) const CRASH: What = What::Crash { disk: Disk::Intact, new_address: false };
 
 impl Draft {
     /// Whether `host` starts again at another address. Nodes that do so together cannot find each other.
@@ -163,7 +163,7 @@ impl Draft {
     }
 
     /// Drops the packets between two sets of hosts. Those of `one` count as sick.
-    fn cut(&mut self, one: &[usize], other: &[usize], effect: Effect, udp_only: bool, time: Range<u64>) {
+    pub(super) fn cut(&mut self, one: &[usize], other: &[usize], effect: Effect, udp_only: bool, time: Range<u64>) {
         let path = Path { from: one.to_vec(), to: other.to_vec(), both: true, udp_only, ..Path::default() };
         self.add(What::Net { path, effect }, one.to_vec(), time);
     }

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `cluster` | hosts, regions and constants |
 //! | `episodes` | the short runs |
+//! | `stories` | their episodes that take minutes: new founders, new machines, outdated answers |
 //! | `faults` | the faults of a storm |
 //! | `lasting` | faults that outlast the deadlines, and the last calm |
 //! | `work` | what operators and programs do |
@@ -25,6 +26,7 @@ mod faults;
 mod lasting;
 mod networks;
 pub mod parts;
+mod stories;
 mod work;
 
 use std::ops::Range;
@@ -71,12 +73,14 @@ struct Draft {
     last_id: u64,
 }
 
-/// Fills a plan that has neither hosts nor events.
-pub(super) fn draw(plan: Plan) -> Plan {
-    let is_full = plan.seed.is_multiple_of(FULL_EVERY);
-    let (number, name) = if is_full { (plan.seed / FULL_EVERY, "hunt") } else { (plan.seed, "short hunt") };
+/// Fills a plan without events. If it has several hosts, it becomes a full run with as many.
+pub(super) fn draw(mut plan: Plan) -> Plan {
+    let size = Some(std::mem::take(&mut plan.hosts).len()).filter(|size| *size > 1);
+    let is_full = size.is_some() || plan.seed.is_multiple_of(FULL_EVERY);
+    let number = if is_full && size.is_none() { plan.seed / FULL_EVERY } else { plan.seed };
+    let name = if is_full { "hunt" } else { "short hunt" };
     let mut draft = Draft::new(RngStreams::new(number).named(Purpose::RandomFaults, name), plan);
-    let span_us = if is_full { draft.draw_run() } else { draft.draw_short_run() };
+    let span_us = if is_full { draft.draw_run(size) } else { draft.draw_short_run() };
     draft.draw_health(span_us);
 
     let Draft { plan, hunt, .. } = draft;
@@ -114,10 +118,10 @@ impl Draft {
     }
 
     /// Returns the length of the run.
-    fn draw_run(&mut self) -> u64 {
+    fn draw_run(&mut self, size: Option<usize>) -> u64 {
         // Long runs are small, and outlast session keys and retention times.
-        let is_long = self.chance(6);
-        self.draw_cluster(is_long);
+        let is_long = self.chance(6) && size.is_none();
+        self.draw_cluster(is_long, size);
         self.work_kinds = self.some_of(&WorkKind::ALL);
         self.fault_kinds = self.some_of(&FaultKind::ALL);
         self.keep_compatible_kinds();
