@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::decision::{Phase, Tcp};
+use super::probe::Probe;
 use super::timeouts::{PINGS_PER_ROUND, STRETCH_MAX};
 use super::{Answer, Detector, send, tcp_result};
 use crate::node::context::{Context, RpcPurpose};
@@ -137,9 +138,12 @@ impl Detector {
             let answer = Answer { generation, incarnation: known.incarnation, signature: refutation };
             return answer_ack(core, requester, nonce, answer);
         }
+        // After its own time-out, a node waits only on the word of others. Two such nodes would keep each other waiting.
+        let finds_hung =
+            |probe: &Probe| matches!(probe.phase, Phase::Unresponsive) && probe.machine.last_tcp != Tcp::Timeout;
         let result = if !known.is_active() {
             ProbeResult::Timeout
-        } else if self.probes.get(&target).is_some_and(|probe| matches!(probe.phase, Phase::Unresponsive)) {
+        } else if self.probes.get(&target).is_some_and(finds_hung) {
             ProbeResult::Unresponsive
         } else {
             return self.start_indirect(core, members, now, requester, request, known.identity);
