@@ -45,6 +45,7 @@ pub(super) struct Connection {
     /// The node that the client expects; none: any.
     pub(super) peer: Option<NodeId>,
     pub(super) request: Vec<u8>,
+    pub(super) opened_us: u64,
     pub(super) deadline_us: u64,
     /// The host that accepted the connection, and its process then.
     pub(super) server: Option<(HostId, u64)>,

@@ -44,6 +44,7 @@ impl World {
             to,
             peer,
             request,
+            opened_us: self.now_us(),
             deadline_us,
             server: None,
             is_established: false,

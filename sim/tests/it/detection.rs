@@ -3,6 +3,7 @@
 use gossip_sim::results::outcome::Outcome;
 use gossip_sim::run_plan;
 use gossip_sim::scenario::Scenario;
+use gossipd::node::{Config, micros};
 use gossipd::record::Status;
 use rayon::prelude::*;
 
@@ -188,5 +189,28 @@ fn node_that_starts_suspects_no_far_member_that_it_has_not_measured_yet() {
         { kind = 'kill', hosts = 'a-2', at_ms = 7_000, for_ms = 1_000 }";
     for outcome in PROFILES.iter().flat_map(|profile| runs(profile, regions, events, 4)) {
         assert_eq!(outcome.figures["healthy_suspected"], 0, "{}", gossip_sim::report::text(&outcome));
+    }
+}
+
+/// The hunt looks four times a second, so it misses a shortcut that saves less than that.
+#[test]
+#[ignore = "long"]
+fn each_step_of_a_single_failure_has_the_time_of_the_profile() {
+    let lan = Config::lan();
+    for (kind, round, verdict) in [
+        ("kill", lan.refused_timeout / 4, lan.refused_timeout),
+        ("crash", lan.indirect_probe_timeout, lan.suspect_timeout),
+    ] {
+        let event = format!("{{ kind = '{kind}', hosts = [5], at_ms = 20_000, vary_ms = 1_000 }}");
+        for outcome in runs("lan", "nodes = 12\nnetwork.loss_ppm = 0\nrecovery.within_ms = 1_000", &event, 12) {
+            let times = |status| {
+                let changes = outcome.changes.iter().filter(|change| change.subject == 5 && change.new == Some(status));
+                Vec::from_iter(changes.map(|change| change.at_us))
+            };
+            let (suspect, down) = (times(Status::Suspect), times(Status::Down));
+            let steps = [suspect[0] - outcome.faults[0].from_us, down[0] - suspect[0], down[10] - down[0]];
+            let limits = [micros(lan.probe_period + lan.probe_rtt_min + round), micros(verdict) + 2 * MS, 2 * MS];
+            assert!(steps.iter().zip(limits).all(|(us, most)| *us <= most), "{kind} {}: {steps:?}", outcome.seed);
+        }
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Rest {
     revisions: u64,
     since_us: u64,
     /// When a daemon was last called, or has changed its own tables.
-    written_us: u64,
+    pub(super) written_us: u64,
     /// When the lists were compared, and the traffic until then.
     audit: Option<(u64, Traffic)>,
 }

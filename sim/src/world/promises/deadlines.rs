@@ -15,6 +15,10 @@ const RETURN_US: u64 = 5 * SECOND_US;
 const UNHEARD_US: u64 = 10 * SECOND_US;
 /// A node sends a heartbeat to each of 20 members within this time.
 const TURN_US: u64 = 5 * SECOND_US;
+/// The longest pause between two searches of a small cluster: four times 0.7 s, and a quarter of jitter.
+const SEARCH_US: u64 = 3_500_000;
+/// A node sends its digests this often. Two in a row have to differ, and syncs are as far apart.
+const DIGEST_US: u64 = SECOND_US;
 /// Nodes look for old members this often.
 pub(super) const REAP_US: u64 = 10 * SECOND_US;
 /// A verdict takes three rounds: before the suspicion, to confirm it, and after it. Each waits for the target and for a far prober, with
@@ -36,6 +40,12 @@ pub(crate) struct Deadlines {
     pub(crate) down_us: u64,
     /// Until a node suspects a member of which it has no sign, whatever keeps it from a verdict. The member's turn has to come first.
     pub(crate) unheard_us: u64,
+    /// From a missing answer until two rounds of probes have decided, with room for lost packets.
+    pub(crate) round_us: u64,
+    /// Until a node has tried the address of a lost member.
+    pub(crate) search_us: u64,
+    /// Until digests have shown a difference, and a sync has ended it.
+    pub(crate) repair_us: u64,
     /// What a long `restart_grace` adds to the wait of a start for members.
     pub(crate) longer_start_us: u64,
 }
@@ -56,6 +66,9 @@ impl Deadlines {
             suspect_us: SECOND_US + far_us,
             down_us: SECOND_US + micros(config.late_answer) + far_us,
             unheard_us: UNHEARD_US.max(2 * micros(config.alone_timeout)) + TURN_US + far_us,
+            round_us: micros(config.probe_rtt + 4 * (config.indirect_probe_timeout + config.suspect_timeout)),
+            search_us: SEARCH_US,
+            repair_us: DIGEST_US * if network.loss_ppm == 0 { 4 } else { 6 },
             longer_start_us: micros(config.restart_grace).min(PATIENCE_MAX_US).saturating_sub(RPC_US),
         }
     }

@@ -22,11 +22,11 @@ use crate::world::oracle::observed_members::Row;
 use crate::world::rare_states::Rare;
 
 /// With so many healthy peers, a node gets the reports that a verdict needs, whichever other members are sick.
-const PROBERS: usize = 2;
+pub(super) const PROBERS: usize = 2;
 
 /// How a host has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Failure {
+pub(super) enum Failure {
     /// Its kernel refuses connections.
     Killed,
     /// Its kernel accepts connections, and its process stands still.
@@ -35,7 +35,7 @@ enum Failure {
 }
 
 /// The time for which a member has announced its absence.
-fn window_us(row: &Row) -> u64 {
+pub(super) fn window_us(row: &Row) -> u64 {
     row.meta.as_ref().map_or(0, |meta| u64::from(meta.maintenance_s) * 1_000_000)
 }
 
@@ -59,7 +59,7 @@ impl World {
     }
 
     /// How `host` has failed without a break, and since when.
-    fn failure_of(&self, host: HostId) -> Option<(Failure, u64)> {
+    pub(super) fn failure_of(&self, host: HostId) -> Option<(Failure, u64)> {
         let target = self.host(host);
         if !target.is_running() {
             let has_been_off = self.disturbances(Harm::Process).any(|fault| {
@@ -123,7 +123,7 @@ impl World {
     }
 
     /// Whether `subject` was suspected before that time. It may then be down later.
-    fn has_false_alarms(&self, subject: HostId, at_us: u64) -> bool {
+    pub(super) fn has_false_alarms(&self, subject: HostId, at_us: u64) -> bool {
         let mut changes = self.oracle.observations.changes().iter().take_while(|change| change.at_us < at_us);
         changes.any(|change| change.subject == subject.index() && change.new.is_some_and(|new| new != Status::Ready))
     }

@@ -11,6 +11,7 @@
 //! | `deadlines` | the times that follow from the constants |
 //! | `members`, `data`, `own_services` | how late: what calm nodes have to show |
 //! | `failures` | how late a failure shows, also beside other faults |
+//! | `prompt` | how late each single wait ends, counted from the last change of the world |
 //! | `reach` | how late answers avoid the endpoints that a node cannot reach |
 //! | `returns` | how late a member that is down returns, also beside mild faults |
 //! | `views`, `starts` | what a node tells its programs about itself: `joined`, `isolated`, a second node with its id |
@@ -32,6 +33,7 @@ mod early;
 mod failures;
 mod members;
 mod own_services;
+mod prompt;
 pub(crate) mod reach;
 mod returns;
 mod starts;
@@ -116,6 +118,7 @@ pub(super) struct Promises {
     returned_us: BTreeMap<(HostId, usize), u64>,
     unheard_us: failures::Unheard,
     renewals: returns::Renewals,
+    prompt: prompt::Prompt,
     claims: claims::Claims,
     starts: starts::Starts,
     attaches: attaches::Attaches,
@@ -148,6 +151,7 @@ impl World {
         self.judge_returns(&look);
         self.judge_views(&look);
         self.judge_data(&look);
+        self.judge_promptness(&look);
         self.judge_own_services();
         self.judge_awaited_tables(&look);
         self.judge_addresses();
