@@ -34,8 +34,14 @@ struct Keys {
     task_aliases: Option<IgnoredAny>,
     networks: Option<IgnoredAny>,
     attached: Option<IgnoredAny>,
+    #[serde(default, deserialize_with = "even_if_null")]
     selected_by: Option<IgnoredAny>,
-    hostname: Option<IgnoredAny>,
+    #[serde(default, deserialize_with = "even_if_null")]
+    cluster: Option<IgnoredAny>,
+}
+
+fn even_if_null<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<IgnoredAny>, D::Error> {
+    IgnoredAny::deserialize(value).map(Some)
 }
 
 impl Answers {
@@ -109,7 +115,7 @@ impl Answers {
             (None, Keys { networks: Some(_), .. }) => self.networks = Some(from_str::<Networks>(text)?.networks),
             (Some(_), Keys { attached: Some(_), .. }) => self.networks = Some(from_str(text)?),
             (None, Keys { selected_by: Some(_), .. }) => self.profile = Some(from_str::<ProfileStatus>(text)?.name),
-            (None, Keys { hostname: Some(_), incarnation: None, .. }) => self.take_self(from_str(text)?)?,
+            (None, Keys { cluster: Some(_), .. }) => self.take_self(from_str(text)?)?,
             _ => bail!("this JSON is none of the responses of {}", PATHS.join(", ")),
         }
         Ok(())
