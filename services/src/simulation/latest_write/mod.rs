@@ -256,6 +256,9 @@ impl User {
                 self.world.lock().writes().copies.insert(allowed);
                 let _ = run(command_in(remedy, "use").unwrap()).await;
             }
+        } else if what.contains("would be empty") {
+            self.world.lock().writes().copies.insert(allowed);
+            let _ = self.world.run_command(self.manager, command_in(remedy, "use").unwrap()).await;
         } else if remedy.contains("meet them") {
             let _ = operator.update(service, |spec| spec["TaskTemplate"]["Placement"] = json!({})).await;
         } else if what.contains("is not mounted: mount it") {
@@ -398,6 +401,7 @@ fn lives_that_were_red_keep_the_latest_write() {
         (2_704_573, 8, "a name returns to its empty home, and the next name has written elsewhere"),
         (2_707_212, 8, "a job reads a volume that no service writes while the machine with the data is away"),
         (2_708_650, 8, "a job waits for a folder, and its database is renamed before its first start"),
+        (2_710_762, 12, "a constraint names the node that a volume has left"),
     ] {
         assert_eq!(live(seed, steps).1, None, "{story}");
     }

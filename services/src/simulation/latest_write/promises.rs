@@ -245,7 +245,10 @@ impl World {
         let is_unseen = writes.served.is_empty() && writes.store != Store::Volume;
         let is_unknown = is_unseen && (writes.was_silent || spec.placement.has_constraints());
         let has_rival = writes.is_role_new && writes.store == Store::Folder && is_database(spec);
-        let is_ambiguous = writes.copies.contains(&machine) || is_first && (!writes.copies.is_empty() || has_rival);
+        // A constraint has kept the database apart from the role, so each has a copy.
+        let follows_role = spec.name == BACKUP && self.programs(ROLE).any(|(other, _)| other == machine);
+        let is_ambiguous =
+            follows_role || writes.copies.contains(&machine) || is_first && (!writes.copies.is_empty() || has_rival);
         if !(is_chosen || is_unknown || is_ambiguous) {
             self.report(format!("older files: {task} starts on node{machine} with write {found} of {latest}"));
         } else if is_database(spec) {
