@@ -402,6 +402,7 @@ fn lives_that_were_red_keep_the_latest_write() {
         (2_707_212, 8, "a job reads a volume that no service writes while the machine with the data is away"),
         (2_708_650, 8, "a job waits for a folder, and its database is renamed before its first start"),
         (2_710_762, 12, "a constraint names the node that a volume has left"),
+        (2_711_964, 12, "gossipd stops a moment after a writer has started on a network drive"),
     ] {
         assert_eq!(live(seed, steps).1, None, "{story}");
     }

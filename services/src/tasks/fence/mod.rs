@@ -93,11 +93,15 @@ impl Fence {
     /// Guards the writers until the future is dropped.
     pub(crate) async fn guard(mut self, daemon: &dyn Daemon, tables: &SharedTables, local: &Local) -> ! {
         local.set_fenced(self.fenced());
-        let mut changes = tables.changes();
+        let (mut changes, mut was_complete) = (tables.changes(), false);
         loop {
             let had_writers = self.has_writers();
             changes.mark_unchanged();
-            if matches!(tables.snapshot().standing(), Standing::Current | Standing::Isolated) {
+            let standing = tables.snapshot().standing();
+            // A task may have started between the last look and the end of gossipd. The tables keep what they had.
+            let is_last_look = was_complete && standing == Standing::Disconnected;
+            was_complete = matches!(standing, Standing::Current | Standing::Isolated);
+            if was_complete || is_last_look {
                 self.writers.update(&tables.snapshot(), self.now_ms());
             }
 
