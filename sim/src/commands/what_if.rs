@@ -65,6 +65,14 @@ pub(crate) fn what_if(flags: &Flags, out: &mut impl Write) -> anyhow::Result<u8>
         bail!("{} has no [[service]], so --fail-if-down would check nothing", flags.file);
     }
 
+    for question @ Question { name, min_usable, .. } in &questions {
+        if let Some(needed) = min_usable.filter(|needed| usize::from(*needed) > question.hosts(&plan.instances).len()) {
+            note(&format!(
+                "gossip-sim: {name} is down before any failure: its `min_usable` is {needed}, and it has fewer nodes"
+            ));
+        }
+    }
+
     let mut findings = pool(flags.jobs)?.install(|| try_all(&cluster));
     findings.sort_by_key(|finding| Reverse(finding.severity()));
 

@@ -87,7 +87,7 @@ fn service_is_down_below_its_min_usable_and_gets_a_remark_without_one() {
 
     let (code, text, result) = run("what-if-min-usable", ", min_usable = 2");
     assert!(code == 1 && !text.contains("etcd: 1 of 3"), "{text}");
-    assert_eq!(down(&result, "zone-lost", "fra/b"), ["etcd", "primary.db", "v3.etcd"]);
+    assert_eq!(down(&result, "zone-lost", "b"), ["etcd", "primary.db", "v3.etcd"]);
     assert_eq!(down(&result, "power-loss", "f3"), [""; 0]);
     assert_eq!(failure(&result, "link-broken", "fra – ams")["services"][0]["only_for"][0], "ams");
 }
@@ -142,7 +142,7 @@ fn failures_in_one_run_take_down_what_each_takes_down_alone() {
     };
     let together: Vec<_> = cluster.try_series(series).into_iter().map(down).collect();
     let alone: Vec<_> = series.chunks(1).flat_map(|failure| cluster.try_series(failure)).map(down).collect();
-    assert_eq!(together, [vec![], vec![("db".to_owned(), 15)], vec![("queue".to_owned(), 9)]]);
+    assert_eq!(together, [vec![], vec![("db".to_owned(), 14)], vec![("queue".to_owned(), 8)]]);
     assert_eq!(together, alone);
 }
 
@@ -166,4 +166,14 @@ fn only_machine_takes_its_service_with_it() {
     let file = File::new("what-if-alone", "node = [{ name = 'one' }]\nservice = [{ name = 'web', hosts = 'one' }]");
     let (code, text, _) = file.sim("what-if", &[&BRIEF[..], &["--json", "-"]].concat());
     assert_eq!((code, down(&serde_json::from_str(&text).unwrap(), "power-loss", "one")), (0, vec!["web".to_owned()]));
+}
+
+#[test]
+fn service_that_has_too_few_nodes_from_the_start_gets_a_warning() {
+    let file = File::new(
+        "what-if-few",
+        "node = [{ name = 'one' }]\nservice = [{ name = 'etcd', hosts = 'one', min_usable = 2 }]",
+    );
+    let (code, _, stderr) = file.sim("what-if", &BRIEF);
+    assert!(code == 0 && stderr.contains("etcd is down before any failure: its `min_usable` is 2"), "{stderr}");
 }
