@@ -180,5 +180,8 @@ fn inspect_shows_all_instances_of_a_service_and_ls_says_why_a_check_fails() {
         nodes[0].ctl(&["endpoint", "add", "db", "--port", "5432", "--task", task]).ok();
     }
     assert_eq!([inspect("db").len(), inspect("db-1").len()], [2, 1]);
+    let prefix = &instances[0]["id"].as_str().unwrap()[..8];
+    nodes[0].ctl(&["endpoint", "add", prefix, "--port", "81", "--task", "like-an-id"]).ok();
+    assert_eq!(inspect(prefix)[0]["task"], "like-an-id");
     nodes[0].ctl(&["endpoint", "inspect", "d-b"]).fails(4, &["there is no endpoint \"d-b\""]);
 }

@@ -32,8 +32,17 @@ pub(super) async fn run(socket: &Path, InspectArgs { network, references }: Insp
         let of_service = EndpointFilter { service: Some(reference.clone()), ..all.clone() };
         let error = match client.endpoint(reference, network.as_deref()).await {
             Ok(endpoint) => {
+                let instances = named(&client, &of_service, reference).await;
+                // The random id of another endpoint may begin with the name of a service.
+                if !instances.is_empty()
+                    && endpoint.task.as_ref() != Some(reference)
+                    && endpoint.id.to_string() != *reference
+                {
+                    found.extend(instances);
+                    continue;
+                }
                 // Scripts get the only task with this name, and no more.
-                if named(&client, &of_service, reference).await.iter().any(|other| *other != endpoint) {
+                if instances.iter().any(|other| *other != endpoint) {
                     outcome.hints.push(format!(
                         "the service {reference} has further endpoints: 'gossipctl endpoint ls --service {reference}' lists them"
                     ));
