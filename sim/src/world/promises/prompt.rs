@@ -200,8 +200,9 @@ impl World {
         let is_second =
             |fault: &Disturbance| fault.to_us.is_none() && (fault.fault.what != What::Freeze || !fault.hits(subject));
         let has_sick = others > peers || self.disturbances(Harm::Silence).any(is_second);
-        // Without the reports of probers, only a refusal proves a failure soon.
-        let is_alone = has_sick || peers == 0 && failure == Failure::Silent;
+        // Without the reports of probers, only a refusal proves a failure soon. After false alarms, nodes are as patient.
+        let has_false_alarms = self.has_false_alarms(subject, failed_us);
+        let is_alone = has_false_alarms || has_sick || peers == 0 && failure == Failure::Silent;
         let config = self.cluster.config();
         let limit_us = self.turn_us(observer) + if is_alone { micros(config.alone_timeout) } else { 0 };
 
@@ -210,8 +211,7 @@ impl World {
         } else if row.status == Status::Ready {
             Some((Wait::Suspicion, from_us, limit_us))
         } else {
-            let is_usual = !self.has_false_alarms(subject, failed_us);
-            is_usual.then_some((Wait::Verdict, from_us, limit_us + micros(config.late_answer)))
+            (!has_false_alarms).then_some((Wait::Verdict, from_us, limit_us + micros(config.late_answer)))
         }
     }
 }
