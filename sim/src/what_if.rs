@@ -21,8 +21,6 @@ const AFTERMATH_US: u64 = 3_000_000;
 /// A run has one failure for so many hosts, and so many failures at most.
 const HOSTS_PER_FAILURE: usize = 5;
 const SERIES_MAX: usize = 20;
-/// In a cluster with the longest series, so many zones, regions or links fail in one run, too.
-const PLACES_MAX: usize = 6;
 /// In a cluster that has series, all nodes have reacted to a machine's failure or return this long after it could show.
 const REACTION_US: u64 = 2_000_000;
 /// A service on fewer nodes can keep no quorum anyway.
@@ -312,8 +310,7 @@ impl WhatIf {
         let (mut of_machines, others): (Vec<_>, Vec<_>) = self.failures().into_iter().partition(Failure::is_of_machine);
         of_machines.sort_by_key(|failure| failure.kind);
         let length = (self.plan.hosts.len() / HOSTS_PER_FAILURE).clamp(1, SERIES_MAX);
-        let of_places = if length == SERIES_MAX { PLACES_MAX } else { 1 };
-        of_machines.chunks(length).chain(others.chunks(of_places)).map(<[Failure]>::to_vec).collect()
+        of_machines.chunks(length).chain(others.chunks(1)).map(<[Failure]>::to_vec).collect()
     }
 
     /// Whether one machine of a cluster with series fails.
