@@ -239,6 +239,8 @@ impl User {
         if let Some(other) = quoted("docker service rm ") {
             self.note_edit();
             let _ = operator.remove(other).await;
+        } else if remedy.contains("copy the folder") && self.world.lock().writes().latest == 0 {
+            let _ = self.world.run_command(self.manager, command_in(remedy, "forget").unwrap()).await;
         } else if remedy.contains("copy the folder") {
             // The user removes what the stack file no longer has.
             for other in NAMES.iter().filter(|other| **other != service) {
@@ -403,8 +405,21 @@ fn lives_that_were_red_keep_the_latest_write() {
         (2_708_650, 8, "a job waits for a folder, and its database is renamed before its first start"),
         (2_710_762, 12, "a constraint names the node that a volume has left"),
         (2_711_964, 12, "gossipd stops a moment after a writer has started on a network drive"),
+        (2_712_933, 12, "a constraint excludes a home without files"),
     ] {
         assert_eq!(live(seed, steps).1, None, "{story}");
+    }
+}
+
+/// The faults that are left, as the manual describes them. A cure moves its seed to the test above.
+#[test]
+#[ignore = "long"]
+fn known_faults_are_still_red() {
+    for (seed, rule, fault) in [
+        (2_712_071, "lost memory", "a drain moves a task in an even split, and the other half starts a substitute"),
+        (2_712_302, "older files", "a job reads a volume that no service has written while its node is drained"),
+    ] {
+        assert!(live(seed, 12).1.is_some_and(|broken| broken.starts_with(rule)), "{fault}");
     }
 }
 
