@@ -11,7 +11,7 @@ use crate::{code_without_tests, name, read, root, rust_files, without_comments};
 /// A paragraph, a list item or a row with one of these is a promise.
 const PROMISES: [&str; 4] = [" never ", " always ", " no request fails ", " no request to "];
 /// They describe the code, past versions, or measurements.
-const WITHOUT_PROMISES: [&str; 4] = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/design.md", "docs/benchmarks.md"];
+const WITHOUT_PROMISES: [&str; 4] = ["ARCHITECTURE.md", "CHANGELOG.md", "contributing/design.md", "docs/benchmarks.md"];
 
 fn pages() -> Vec<PathBuf> {
     let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
@@ -108,7 +108,7 @@ fn names_of_gossipd_are_spelled_in_the_table_only() {
 
 #[test]
 fn notes_on_earlier_versions_are_on_the_page_about_upgrading() {
-    let others = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/benchmarks.md", "docs/design.md", "docs/upgrading.md"];
+    let others = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/benchmarks.md", "contributing/design.md", "docs/upgrading.md"];
     let minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().unwrap();
     for page in pages().into_iter().filter(|page| !others.contains(&name(page).as_str())) {
         let text = prose(&page);
