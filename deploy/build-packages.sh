@@ -90,7 +90,7 @@ for machine in $machines; do
     for program in "$stage/$name/packages/$package"/usr/bin/*; do ln -f "$stage/$name/bin/${program##*/}" "$program"; done
   done
   [ -z "$simulator" ] || cargo deb --package "$simulator" --profile dist --no-build --no-strip --locked --output "$out/" "$@"
-  cp -r "$stage"/generated/* deploy docs README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE LICENSES.md "$stage/$name/"
+  cp -r "$stage"/generated/* deploy docs README.md CHANGELOG*.md LICENSE-MIT LICENSE-APACHE LICENSES.md "$stage/$name/"
   tar --sort=name --owner=0 --group=0 --numeric-owner -C "$stage" -czf "$out/$name.tar.gz" "$name"
 done
 
