@@ -14,7 +14,8 @@ const PROMISES: [&str; 4] = [" never ", " always ", " no request fails ", " no r
 const WITHOUT_PROMISES: [&str; 4] = ["ARCHITECTURE.md", "CHANGELOG.md", "contributing/design.md", "docs/benchmarks.md"];
 
 fn pages() -> Vec<PathBuf> {
-    let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let folders = ["docs", "contributing"].map(|folder| fs::read_dir(root().join(folder)).unwrap());
+    let docs = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
     let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "deploy/README.md"]
         .map(|page| root().join(page));
     docs.filter(|path| path.extension().is_some_and(|kind| kind == "md")).chain(others).collect()
