@@ -11,13 +11,14 @@ use crate::{code_without_tests, name, read, root, rust_files, without_comments};
 /// A paragraph, a list item or a row with one of these is a promise.
 const PROMISES: [&str; 4] = [" never ", " always ", " no request fails ", " no request to "];
 /// They describe the code, past versions, or measurements.
-const WITHOUT_PROMISES: [&str; 4] = ["ARCHITECTURE.md", "CHANGELOG.md", "contributing/design.md", "docs/benchmarks.md"];
+const WITHOUT_PROMISES: [&str; 5] =
+    ["ARCHITECTURE.md", "CHANGELOG.md", "CHANGELOG-earlier.md", "contributing/design.md", "docs/benchmarks.md"];
 
 fn pages() -> Vec<PathBuf> {
     let folders = ["docs", "contributing"].map(|folder| fs::read_dir(root().join(folder)).unwrap());
     let docs = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
-    let others = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "deploy/README.md"]
-        .map(|page| root().join(page));
+    let others = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "deploy/README.md"];
+    let others = others.into_iter().chain(["CHANGELOG.md", "CHANGELOG-earlier.md"]).map(|page| root().join(page));
     docs.filter(|path| path.extension().is_some_and(|kind| kind == "md")).chain(others).collect()
 }
 
@@ -74,7 +75,10 @@ fn promise_names_a_test_that_exists() {
 
 #[test]
 fn references_have_the_labels_and_registers_of_the_table_and_no_others() {
-    let (labels, registers) = (read("docs/labels.md") + &read("docs/health.md"), read("docs/registers.md"));
+    let internal = read("contributing/internal-names.md");
+    let (internal_labels, internal_registers) = internal.split_once("\n## Registers of ").unwrap();
+    let labels = read("docs/labels.md") + internal_labels;
+    let registers = read("docs/registers.md") + internal_registers;
     for Name { text, carrier, .. } in NAMES {
         let reference = match carrier {
             Carrier::Label | Carrier::Task => &labels,
@@ -84,7 +88,7 @@ fn references_have_the_labels_and_registers_of_the_table_and_no_others() {
     }
     let rows = labels.lines().chain(registers.lines()).filter_map(|row| row.strip_prefix("| `")?.split(" | ").next());
     let names = rows.flat_map(|cell| cell.split('`').step_by(2));
-    for name in names.filter(|name| !name.is_empty() && !name.starts_with("--")) {
+    for name in names.filter(|name| !name.is_empty()) {
         let is_meant = |own: &Name| name == own.text || own.text.ends_with(['/', '.']) && name.starts_with(own.text);
         assert!(NAMES.iter().any(is_meant), "the code lacks {name}");
     }
@@ -109,7 +113,7 @@ fn names_of_gossipd_are_spelled_in_the_table_only() {
 
 #[test]
 fn notes_on_earlier_versions_are_on_the_page_about_upgrading() {
-    let others = ["ARCHITECTURE.md", "CHANGELOG.md", "docs/benchmarks.md", "contributing/design.md", "docs/upgrading.md"];
+    let others = [&WITHOUT_PROMISES[..], &["docs/upgrading.md"]].concat();
     let minor: u32 = env!("CARGO_PKG_VERSION_MINOR").parse().unwrap();
     for page in pages().into_iter().filter(|page| !others.contains(&name(page).as_str())) {
         let text = prose(&page);
