@@ -253,7 +253,7 @@ explain_names() {
     say "once this node is in a cluster, systemd-resolved has $names"
   else
     say "programs do not resolve $names: the resolver of this machine does not ask gossipd, which answers at $server"
-    say "forward $domain there (/usr/share/doc/gossipd/docs/discovery.md), or use systemd-resolved and restart gossipd"
+    say "forward $domain there (/usr/share/doc/gossipd/docs/dns.md), or use systemd-resolved and restart gossipd"
   fi
 }
 

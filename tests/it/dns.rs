@@ -236,7 +236,7 @@ fn expect_further_domains(sandbox: &Sandbox, tools: &str, resolve_names: &str) {
     }
 }
 
-/// Writes the configurations of name servers in front of gossipd, as `docs/discovery.md` shows them. Each listens on an address
+/// Writes the configurations of name servers in front of gossipd, as `docs/dns.md` shows them. Each listens on an address
 /// of its own.
 const NAME_SERVERS: &str = r#"
 ip addr add 127.0.0.3/8 dev lo

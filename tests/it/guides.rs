@@ -40,12 +40,12 @@ fn own_template_of_the_guide_prints_what_the_guide_shows() {
     node.init();
     node.ctl(&["endpoint", "add", "web", "--port", "80"]).ok();
     let template = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&template, blocks("discovery.md", "jinja")).unwrap();
+    fs::write(&template, blocks("render.md", "jinja")).unwrap();
 
     let printed =
         node.ctl(&["render", "--template", template.path().to_str().unwrap(), "--output", "-", "--once"]).ok();
     let example = format!("--output - --once\n{}```", printed.replace(&node.ip.to_string(), "10.130.0.2"));
-    assert!(include_str!("../../docs/discovery.md").contains(&example), "{printed}");
+    assert!(include_str!("../../docs/render.md").contains(&example), "{printed}");
 }
 
 /// Runs the guide for users without root as such a user, and another command before its last line. Returns the last line of the output,

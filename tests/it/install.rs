@@ -412,7 +412,7 @@ fn script_and_doctor_say_whether_programs_resolve_the_names() {
     for said in both() {
         assert!(said.contains("do not resolve names") && said.contains("127.0.0.1:8600"), "{said}");
     }
-    let forward = include_str!("../../docs/discovery.md").lines().find(|line| line.starts_with("server=/")).unwrap();
+    let forward = include_str!("../../docs/dns.md").lines().find(|line| line.starts_with("server=/")).unwrap();
     machine.0.sh(&format!("dnsmasq --conf-file=/dev/null --no-resolv --{forward}")).ok();
     for said in both() {
         assert!(said.contains("of this machine resolve names such as web.service.gossip.internal"), "{said}");

@@ -279,7 +279,7 @@ fn no_request_through_nginx_fails_during_the_maintenance_of_the_manual() {
     });
     let proxy = Proxy::start(&nodes[0], "nginx", "");
     let story =
-        include_str!("../../docs/discovery.md").split("```").find(|part| part.contains("node activate")).unwrap();
+        include_str!("../../docs/maintenance.md").split("```").find(|part| part.contains("node activate")).unwrap();
     let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let wait_for_requests = |more: usize| {
         let wanted = answered.load(Ordering::Relaxed) + more;

@@ -49,7 +49,7 @@ fn follows_the_cluster(template: &str) {
     let (start, reload) = proxy_commands(template, dir.path(), &rendered, proxy);
     if template == "haproxy" {
         let advice = "option redispatch 1\n    retry-on all-retryable-errors\n";
-        assert!(include_str!("../../docs/discovery.md").contains(advice));
+        assert!(include_str!("../../docs/proxies.md").contains(advice));
         let config = std::fs::read_to_string(dir.path().join(template)).unwrap();
         std::fs::write(dir.path().join(template), config.replace("mode http", &format!("mode http\n  {advice}")))
             .unwrap();
@@ -403,7 +403,7 @@ fn server_template_of_the_manual_gives_haproxy_30_endpoints_with_their_weights()
         node.ctl(&add.split(' ').collect::<Vec<_>>()).ok();
     }
     let example =
-        include_str!("../../docs/discovery.md").split("```").find(|part| part.contains("server-template web")).unwrap();
+        include_str!("../../docs/proxies.md").split("```").find(|part| part.contains("server-template web")).unwrap();
     let (file, proxy) = (node.dir().join("web.cfg"), SocketAddr::from((node.ip, free_port(node.ip))));
     std::fs::write(&file, example.replace("127.0.0.1:8600", &dns.to_string()) + "    stats uri /stats\n").unwrap();
     let _proxy = Program::start(&proxy_commands("haproxy", node.dir(), &file, proxy).0);

@@ -30,6 +30,6 @@ pub(crate) async fn describe(domain: &str, address: IpAddr) -> String {
     format!(
         "Programs of this machine do not resolve {names}: {fault}.\n\
          gossipd answers at dns.listen of its configuration, which the package sets to 127.0.0.1:8600.\n\
-         Forward {domain} there (docs/discovery.md), or use systemd-resolved and restart gossipd.\n"
+         Forward {domain} there (docs/dns.md), or use systemd-resolved and restart gossipd.\n"
     )
 }

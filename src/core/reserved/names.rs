@@ -1,4 +1,5 @@
-//! The table of the names that belong to gossipd. `tests/tidy` compares `docs/labels.md`, `docs/health.md` and `docs/registers.md` with it.
+//! The table of the names that belong to gossipd. `tests/tidy` compares `docs/labels.md`, `docs/registers.md` and
+//! `contributing/internal-names.md` with it.
 
 /// What has a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
