@@ -1,7 +1,7 @@
 //! `gossipctl service`: runs services on the nodes of a gossipd cluster. It uses gossipd's local API only.
 //!
-//! This library exists for the program and its fuzz target, and promises no API. ARCHITECTURE.md describes its rooms; `tests/tidy` checks
-//! that they import one way.
+//! This library exists for the program and its fuzz target, and promises no API. `contributing/services-agent.md` describes its rooms;
+//! `tests/tidy` checks that they import one way.
 #![forbid(unsafe_code)]
 
 mod agent;

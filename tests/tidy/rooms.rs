@@ -1,4 +1,4 @@
-//! The rooms of the services agent, as in ARCHITECTURE.md.
+//! The rooms of the services agent, as in `contributing/services-agent.md`.
 
 use super::{code_without_tests, name, rust_files, segments, without_comments};
 

@@ -55,8 +55,7 @@ pub(crate) enum Kind {
     Secret,
 }
 
-/// What a document has in the place of its data: `sha256:HASH:BYTES`. For an agent of gossipd 0.1.0 it is invalid base64, so a task that
-/// needs it says so there.
+/// What a document has in the place of its data: `sha256:HASH:BYTES`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reference {
     pub(crate) hash: String,

@@ -161,7 +161,7 @@ pub(crate) struct NetworkConfig {
     pub(crate) has_containers: bool,
     /// This machine, and the containers of its other bridges, get names at the address of the bridge: no other name server listens there.
     pub(crate) has_names_for_host: bool,
-    /// The firewall of the operator names the address to which gossipd 0.4.0 has forwarded queries, so the queries still go there.
+    /// The firewall of the operator names the former address of the name server, so the queries still go there.
     pub(crate) keeps_former_names_address: bool,
     /// Docker leaves all ports of containers open, so they depend on [the rules of the agent](super::unpublished).
     pub(crate) guards_ports: bool,

@@ -15,7 +15,7 @@ const QUERIES: &str = "names_query";
 /// The names of the bridges that Docker makes by itself.
 const DOCKER_BRIDGES: [&str; 2] = ["docker*", "br-*"];
 
-/// Whether the firewall of another program names [`SOCKETS`]. gossipd 0.4.0 has forwarded the queries to that address, and an operator may admit
+/// Whether the firewall of another program names [`SOCKETS`]. That is the former destination of queries, and an operator may admit
 /// only that address. If a firewall cannot be read, queries keep the address that the last process has chosen.
 /// `of_iptables`: see [`iptables::all_tables`](super::iptables::all_tables).
 pub(super) fn is_former_address_named(of_iptables: Vec<Result<String>>) -> bool {

@@ -64,7 +64,7 @@ fn backends(candidates: &[Candidate<'_>], me: NodeId, nearness: &Nearness) -> Ba
         .iter()
         .map(|Candidate { endpoint, .. }| (endpoint.node, if prefers_local { &local } else { &endpoint.labels }));
     let priorities = nearness.priorities(settings);
-    // No address is in an invalid value, which gossipd 0.2.0 does not refuse.
+    // A stored label may be invalid. It then allows no address.
     let subnets = candidates.iter().filter_map(|candidate| candidate.endpoint.labels.get(PUBLISH_ADDRESS_LABEL));
     let subnets = subnets.map(|value| publish_subnets(value).unwrap_or_default()).collect();
     let mut backends = Backends { is_sticky: is_any_set(STICKY_LABEL), subnets, ..Backends::default() };

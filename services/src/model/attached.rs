@@ -55,7 +55,7 @@ pub(crate) struct Attached {
     pub(crate) node: NodeId,
     pub(crate) id: String,
     pub(crate) name: String,
-    /// gossipd 0.3.0 does not tell it.
+    /// Empty if the endpoint lacks it.
     pub(crate) hostname: String,
     pub(crate) address: IpAddr,
     pub(crate) overlays: Overlays,

@@ -486,7 +486,7 @@ fn assert_found(mutant: Mutant, rule: &str, first: u64, story: impl AsyncFn(&Sha
     assert!(found.is_some(), "no life finds the mutant {mutant:?}");
 }
 
-/// Each of these faults was in gossipd 0.3.0 or 0.4.0.
+/// Each of these faults was in a release.
 #[test]
 #[ignore = "long"]
 fn lives_find_the_former_faults_about_data() {
@@ -504,7 +504,7 @@ fn lives_find_the_former_faults_about_data() {
     }
 }
 
-/// Each of these faults was in gossipd 0.4.0.
+/// Each of these faults was in a release.
 #[test]
 #[ignore = "long"]
 fn lives_find_the_former_faults_about_turns_and_the_past() {

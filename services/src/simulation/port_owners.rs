@@ -84,7 +84,7 @@ async fn pause_removal(world: &Shared, first: &Operator, mode: &str) {
     wait(2).await;
 }
 
-/// Gives a service a spec without any check, as a manager of gossipd 0.9.0 may.
+/// Gives a service a spec without any check, so that it can have ports that a write would refuse.
 async fn store(first: &Operator, name: &str, spec: &Value) {
     let writes = &first.api.writes;
     let writer = writes.writer().await.unwrap();

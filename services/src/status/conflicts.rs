@@ -97,7 +97,7 @@ fn of_spec(service: &Document) -> Option<Problem> {
     ))
 }
 
-/// gossipd 0.8.0 has accepted such a spec.
+/// A write refuses so many ports, but a stored spec may have them.
 fn of_port_count(service: &Document) -> Option<Problem> {
     let (name, count) = (&service.name, service.spec.ports.len());
     (count > PORTS_MAX).then(|| {

@@ -159,7 +159,7 @@ impl TaskContainer {
         mut ports: Vec<Port>,
         wait: Option<Duration>,
     ) -> Result<Vec<NodeId>> {
-        // gossipd 0.8.0 has accepted specs with more. They have a finding.
+        // A stored spec may have more, which is a finding.
         ports.truncate(PORTS_MAX);
         // As a task that stops.
         let is_withdrawn = is_enabled && self.access.tables.snapshot().is_shutting_down();

@@ -238,7 +238,7 @@ fn check_references(tables: &Tables, spec: &ServiceSpec, before: &ServiceSpec) -
 }
 
 /// Refuses a port that the present spec of another service has, unless both have the mode `host`: their tasks can run on different nodes.
-/// `before`: the spec that this one replaces. It may keep its ports, as gossipd 0.9.0 has accepted a host port beside a port of the mesh.
+/// `before`: the spec that this one replaces. It may keep its ports, as a stored spec may have a host port beside a port of the mesh.
 /// `may_return`: whether the spec may get a port back that another service has in the other mode.
 fn check_port_conflicts(
     tables: &Tables,

@@ -235,7 +235,7 @@ fn host_port_wins_against_a_stored_port_of_the_mesh_and_the_advised_commands_rem
             let machine = &mut machines[0];
             create_named(machine, "admin", "--publish 8080:80").unwrap();
             wait_for_answers(machine, "admin");
-            // gossipd 0.9.0 has stored such pairs.
+            // A write refuses such a pair, but stored specs may have one.
             create_named(machine, "proxy", "--replicas 0 --publish mode=host,published=8081,target=80").unwrap();
             rewrite_stored_spec(machine, "proxy", ":8081", ":8080");
             machine.wait_for_text("gossipctl service inspect proxy", "8080");

@@ -1,4 +1,4 @@
-//! What users would lose without a mechanism of the failure detector. `docs/design.md` has the list of mechanisms.
+//! What users would lose without a mechanism of the failure detector. `contributing/design.md` has the list of mechanisms.
 
 use gossip_sim::results::outcome::Outcome;
 use gossip_sim::run_plan;

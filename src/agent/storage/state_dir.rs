@@ -177,7 +177,7 @@ struct ContactsFile {
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredMember {
     down_since_ms: Option<u64>,
-    /// Until when this node knew it to be alive. 0.9.0 drops the field when it writes the file, so it is never outdated after a downgrade.
+    /// Until when this node knew it to be alive. Files of gossipd 0.9.0 and earlier lack it.
     #[serde(default)]
     alive_ms: Option<u64>,
     /// Its signed node metadata, as in messages between nodes.

@@ -15,7 +15,7 @@ use clap::Command;
 
 use crate::output::{Exit, Failure};
 
-/// The commands of gossipd 0.3.0. No program replaces them, and the list never grows.
+/// The commands that no program replaces. The list never grows.
 const FIXED: &str = "backup ca completions doctor endpoint generate help init join join-token leave members metadata \
     network node render status ui version watch";
 /// The variable with names, separated by commas, for which the built-in command runs.

@@ -7,7 +7,7 @@ use crate::record::NodeMeta;
 pub struct Programs<'a> {
     /// The latest protocol of its daemon.
     pub protocol: Option<u8>,
-    /// The version of its daemon: `0.4.0`.
+    /// The version of its daemon: `0.12.0`.
     pub version: Option<&'a str>,
     /// The number of its services agent.
     pub agent: Option<u16>,

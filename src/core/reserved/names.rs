@@ -34,7 +34,7 @@ pub struct Name {
     pub carrier: Carrier,
     /// Who writes the name.
     pub writer: Writer,
-    /// The first release with the name: 3 stands for 0.3.0.
+    /// The first release with the name: 12 stands for 0.12.0.
     pub since: u16,
 }
 

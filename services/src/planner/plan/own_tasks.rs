@@ -62,7 +62,7 @@ impl<'a> Planner<'a> {
             return stop(task, Reason::Duplicate);
         }
         if let Mode::Replicated(replicas) = self.service.mode
-            // gossipd 0.3.0 lets a global service become a replicated service.
+            // Slot 0 is left from a stored service whose mode has changed from global to replicated.
             && (task.slot > replicas || task.slot == 0 && self.service.job.is_none())
         {
             return stop(task, Reason::Scaled);

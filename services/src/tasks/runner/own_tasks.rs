@@ -196,7 +196,7 @@ impl OwnTasks {
                 || record.host_ports != task.record.host_ports
                 || record.networks != task.record.networks
                 || record.may_return != task.record.may_return
-                // gossipd 0.8.0 publishes the ports of the present spec.
+                // A stored endpoint may have the ports of the present spec instead of the task's.
                 || task.is_enabled && ports != task.ports;
             // The container of a task that was leaving may have ended.
             let is_unpublished = record.state == State::Running && is_completed || record.leaving.take().is_some();
