@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 
-pub(crate) use gossipd_core::reserved::hidden::fnv1a;
+pub(crate) use gossipd_core::reserved::fnv1a;
 use serde::{Deserialize, Serialize};
 
 /// The id of a service, where names of services are near: the records of volumes go by name, as a home outlives its service.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::{CONFIGS, HASHES_LABEL, SERVICES, TASK_LABEL};
+use super::{CONFIGS, HASHES_LABEL, SERVICES, TASK_LABEL, fnv1a};
 
 /// What stands in the place of a value.
 pub const HIDDEN: &str = "(hidden)";
@@ -18,11 +18,6 @@ pub const HIDDEN: &str = "(hidden)";
 const FILE_SYSTEMS: [&str; 5] = ["none", "tmpfs", "nfs", "nfs4", "cifs"];
 /// What the number of a task's spec follows in its record.
 const RUNS: &str = "\"runs\":";
-
-/// FNV-1a. The same on all nodes.
-pub fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
-}
 
 /// Whether the rest of a register's name, after that of a document, is that of a piece. Other registers there are those of users.
 pub fn is_piece(rest: &str) -> bool {

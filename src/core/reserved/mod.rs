@@ -15,11 +15,13 @@
 //! | `failures` | why an endpoint is unhealthy |
 //! | `times` | the grace period of a reboot |
 //! | `hidden` | what users without write access do not see of specs |
+//! | `hashes` | the hash functions of stored and shared forms |
 //! | `features` | which members know a feature |
 
 mod calls;
 mod failures;
 mod features;
+mod hashes;
 #[cfg(feature = "hidden")]
 pub mod hidden;
 mod links;
@@ -33,6 +35,7 @@ mod values;
 pub use self::calls::{AgentRequest, Kept, Offer, Piece, Verdict};
 pub use self::failures::{Failure, Silence};
 pub use self::features::{Feature, Programs};
+pub use self::hashes::{fnv1a, fnv1a_32};
 pub use self::links::{AGENT_LINKS, BRIDGE_LINK, CLIENTS_LINK, SECURE_LINK, TUNNEL_LINK};
 pub use self::maintenance::{
     Mark, NO_CHECK, Note, NoteReason, Registered, WATCH_PORT, exported_labels, is_bookkeeping, is_covered_by_all,

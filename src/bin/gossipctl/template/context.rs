@@ -329,8 +329,7 @@ fn config_names(names: &[String]) -> Vec<String> {
 
     let mut taken: BTreeSet<_> = names.iter().filter(|name| is_plain(name)).cloned().collect();
     let unique = |name: &String| {
-        // FNV-1a.
-        let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+        let hash = gossipd_core::reserved::fnv1a_32(name.bytes());
         let mut found = valid(name);
         while !is_plain(name) && !taken.insert(found.to_lowercase()) {
             found = format!("{found}-{hash:08x}");

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use super::store::RecordChange;
 use crate::record::{NodeId, Version};
+use crate::reserved::fnv1a_32;
 use crate::wire::endpoint_delta::{Delta, Scope, VersionRef};
 
 /// Versions that are remembered. An older one gets a later revision if it is asked for again, and waits longer.
@@ -42,8 +43,7 @@ impl ServiceTag {
 
     /// FNV-1a of the name, between the two constants.
     pub fn of(service: &str) -> Self {
-        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        Self(1 + u64::from(service.bytes().fold(0x811c_9dc5, step)) % (FIELD_MASK - 1))
+        Self(1 + u64::from(fnv1a_32(service.bytes())) % (FIELD_MASK - 1))
     }
 
     /// A version of a node's attachments from before its first generation. Each node has it, and acknowledges it when the programs

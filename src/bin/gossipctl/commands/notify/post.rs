@@ -86,8 +86,7 @@ pub(super) fn digest(key: &Key) -> u32 {
         Kind::UpdateFailed => b'P',
         Kind::ServiceShort => b'S',
     };
-    let bytes = [kind].into_iter().chain(key.id.bytes());
-    bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+    gossipd_core::reserved::fnv1a_32([kind].into_iter().chain(key.id.bytes()))
 }
 
 impl Post {
