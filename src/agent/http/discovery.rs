@@ -11,7 +11,6 @@ use axum::http::{HeaderMap, HeaderValue};
 use gossipd_client::api::{Member, Port, Problem, PrometheusQuery, PrometheusTargets};
 use gossipd_core::node::Node;
 use gossipd_core::record::network::{Endpoint, Protocol};
-use gossipd_core::record::spec::{SpecEntry, SpecValue};
 use gossipd_core::record::wanted::Wanted;
 use gossipd_core::record::{NodeId, Status};
 use gossipd_core::reserved::{SERVICES, TASK_LABEL, exported_labels};
@@ -86,11 +85,7 @@ async fn without_removed_services(
         return Ok(listed);
     }
     let stored = |node: &Node| -> BTreeSet<String> {
-        let service = |entry: &SpecEntry| match &entry.value {
-            SpecValue::Register(name, Some(_)) => name.strip_prefix(SERVICES).map(str::to_owned),
-            _ => None,
-        };
-        node.specs().iter().filter_map(|entry| service(entry)).collect()
+        node.register_names(SERVICES).filter_map(|name| name.strip_prefix(SERVICES)).map(str::to_owned).collect()
     };
     let stored = membership.core.query(stored).await?;
     listed.retain(|one| !is_stranded(one) || one.endpoint.service.as_ref().is_some_and(|of| stored.contains(&of.name)));

@@ -15,7 +15,7 @@ use gossipd_client::api::{
     Problem, ProblemKind, REGISTERS_AT_ONCE_MAX, RegisterChange, RegisterRequest, RegisterResponse, RegistersRequest,
     RegistersResponse, SpecEntry,
 };
-use gossipd_core::node::SpecChange;
+use gossipd_core::node::{Node, SpecChange};
 use gossipd_core::record::spec::{Hlc, SpecValue, Subject};
 use gossipd_core::reserved::hidden::document_of;
 use gossipd_core::reserved::reserved_prefix;
@@ -60,9 +60,9 @@ async fn entry(membership: &Membership, name: &str) -> Result<Option<SpecEntry>,
 
 /// The same for a caller without write access. What it gets depends on the other registers of the document.
 async fn public_entry(membership: &Membership, document: &str, name: &str) -> Result<Option<SpecEntry>, Problem> {
-    let mut entries = membership.core.query(|node| node.specs()).await?;
-    entries
-        .retain(|entry| matches!(&entry.value, SpecValue::Register(other, _) if document_of(other) == Some(document)));
+    let (head, pieces) = (register_key(document), format!("{document}/"));
+    let read = move |node: &Node| Vec::from_iter(node.spec(&head).into_iter().chain(node.registers(&pieces).cloned()));
+    let entries = membership.core.query(read).await?;
     let mut public = Sight::Public.registers(entries.iter()).await?;
     let found = entries.iter().map(|entry| api_spec(entry)).find(|entry| entry.key.as_deref() == Some(name));
     Ok(found.map(|entry| public.apply(entry)))

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use gossipd_client::api::{Member, Problem, ProblemKind};
 use gossipd_core::node::Node;
-use gossipd_core::record::spec::SpecValue;
 use gossipd_core::record::{NodeId, Role, Status};
 use gossipd_core::reserved::{AgentRequest, CONFIGS, LEAVING, Offer, ReportKind, SECRETS, Verdict, WORKER};
 use gossipd_core::wire::program_call::ProgramCall;
@@ -79,13 +78,8 @@ async fn ask<T: DeserializeOwned>(
 
 /// The names of the cluster's secrets; none: it has no secrets, and no configs either.
 fn secrets(node: &Node) -> Option<Vec<String>> {
-    let specs = node.specs();
-    let registers = specs.iter().filter_map(|entry| match &entry.value {
-        SpecValue::Register(name, Some(_)) => Some(name),
-        _ => None,
-    });
     let names = |prefix| {
-        registers.clone().filter_map(move |name: &String| name.strip_prefix(prefix)).filter(|name| !name.contains('/'))
+        node.register_names(prefix).filter_map(move |name| name.strip_prefix(prefix)).filter(|name| !name.contains('/'))
     };
     let secrets: Vec<_> = names(SECRETS).map(str::to_owned).collect();
     (!secrets.is_empty() || names(CONFIGS).next().is_some()).then_some(secrets)

@@ -5,7 +5,6 @@ use std::time::Duration;
 use gossipd_client::api::{ServicesStatus, VolumesStatus};
 use gossipd_core::node::Node;
 use gossipd_core::record::Role;
-use gossipd_core::record::spec::SpecValue;
 use gossipd_core::reserved::{AgentRequest, SERVICES};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
@@ -21,9 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 fn has_services(node: &Node) -> bool {
-    node.specs()
-        .iter()
-        .any(|entry| matches!(&entry.value, SpecValue::Register(name, Some(_)) if name.starts_with(SERVICES)))
+    node.register_names(SERVICES).next().is_some()
 }
 
 /// One object with the fields of [`ServicesStatus`] and of [`VolumesStatus`].

@@ -141,11 +141,5 @@ const fn of_cluster(value: SpecValue) -> SpecChange {
 
 /// The deletions of all rolls. They go with the last step of a rotation.
 pub fn end_of_rolls(node: &Node) -> Vec<SpecChange> {
-    let deletion = |value: &SpecValue| match value {
-        SpecValue::Register(name, Some(_)) if name.starts_with(ADMITTED) => {
-            Some(SpecValue::Register(name.clone(), None))
-        }
-        _ => None,
-    };
-    node.specs().iter().filter_map(|entry| deletion(&entry.value)).map(of_cluster).collect()
+    node.register_names(ADMITTED).map(|name| of_cluster(SpecValue::Register(name.to_owned(), None))).collect()
 }

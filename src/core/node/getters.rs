@@ -20,7 +20,7 @@ use super::spec::ca_rotation::Authorities;
 use super::spec::store::SPECS_MAX;
 use super::time::{Instant, Now};
 use crate::record::network::{Endpoint, EndpointId, NetworkId};
-use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey};
+use crate::record::spec::{Hlc, NodeSpec, SpecEntry, SpecKey, SpecValue};
 use crate::record::{NodeId, Role, Status};
 use crate::traffic::{Announced, Observed, Offer};
 use crate::wire::endpoint_delta::Delta;
@@ -341,6 +341,19 @@ impl Node {
     /// All spec entries in force.
     pub fn specs(&self) -> Vec<Arc<SpecEntry>> {
         self.spec.in_force().cloned().collect()
+    }
+
+    /// The entries of the registers whose names begin with `prefix`, with deletions. Other registers cost no time.
+    pub fn registers<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a Arc<SpecEntry>> {
+        self.spec.registers(prefix)
+    }
+
+    /// The names of those that have a value.
+    pub fn register_names<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a str> {
+        self.registers(prefix).filter_map(|entry| match &entry.value {
+            SpecValue::Register(name, Some(_)) => Some(name.as_str()),
+            _ => None,
+        })
     }
 
     /// The spec entry in force under a key.

@@ -256,6 +256,11 @@ impl Spec {
         self.store.in_force()
     }
 
+    /// See [`Node::registers`](super::Node::registers).
+    pub(super) fn registers<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a Arc<SpecEntry>> {
+        self.store.registers(prefix)
+    }
+
     /// The entry in force under a key.
     pub(super) fn get(&self, key: &SpecKey) -> Option<Arc<SpecEntry>> {
         self.store.get(key).map(|held| Arc::clone(&held.spec))

@@ -321,6 +321,16 @@ impl SpecStore {
         self.permissions.in_force.values().chain(registers).map(|stored| &stored.spec)
     }
 
+    /// The registers whose names begin with `prefix`, by name, with those that are deleted.
+    pub(in crate::node) fn registers<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a Arc<SpecEntry>> {
+        let first = SpecKey { subject: Subject::Cluster, field: SpecField::Register(prefix.to_owned()) };
+        let has_prefix = move |SpecKey { subject, field }: &SpecKey| {
+            *subject == Subject::Cluster && matches!(field, SpecField::Register(name) if name.starts_with(prefix))
+        };
+        let slots = self.slots.range((first, None)..).take_while(move |((key, _), _)| has_prefix(key));
+        slots.filter_map(|(_, hash)| Some(&self.by_hash(*hash)?.spec))
+    }
+
     /// All stored entries, in force or not.
     pub(in crate::node) fn all(&self) -> impl Iterator<Item = &StoredSpec> {
         self.by_slot().map(|(_, stored)| stored)
