@@ -198,12 +198,21 @@ impl ListedTasks {
         if let Some(service) = old.as_ref().and_then(|old| self.services.get_mut(&old.service_id)) {
             Arc::make_mut(service).set(key, None, stamps);
         }
-        if let Some(new) = new.map(Arc::new) {
+        if let Some(new) = new.map(|new| Arc::new(self.sharing_networks(new))) {
             self.all.insert(key, Arc::clone(&new));
             Arc::make_mut(self.services.entry(new.service_id.clone()).or_default()).set(key, Some(new), stamps);
         }
         let last = old.filter(|old| self.of_service(&old.service_id).next().is_none())?;
         self.services.remove_entry(&last.service_id).map(|(id, _)| id)
+    }
+
+    /// Most tasks of a service have the same networks, which take more memory than the rest of a record.
+    fn sharing_networks(&self, mut task: ListedTask) -> ListedTask {
+        let same = self.of_service(&task.service_id).find(|other| other.record.networks == task.record.networks);
+        if let Some(same) = same {
+            task.record.networks.clone_from(&same.record.networks);
+        }
+        task
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&ListedTask> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -70,9 +71,24 @@ impl Spec for NetworkSpec {
 /// Bytes of the names in [`TaskNetworks`], at most. The record of a task has to fit into a label.
 const TASK_NETWORKS_BYTES_MAX: usize = 4_096;
 
-/// The overlay networks with which a task has started, by name or id, each with the aliases there.
+/// The overlay networks with which a task has started, by name or id, each with the aliases there. Copies share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct TaskNetworks(BTreeMap<String, Vec<String>>);
+#[serde(from = "Aliases", into = "Aliases")]
+pub(crate) struct TaskNetworks(Arc<Aliases>);
+
+type Aliases = BTreeMap<String, Vec<String>>;
+
+impl From<Aliases> for TaskNetworks {
+    fn from(aliases: Aliases) -> Self {
+        Self(Arc::new(aliases))
+    }
+}
+
+impl From<TaskNetworks> for Aliases {
+    fn from(networks: TaskNetworks) -> Self {
+        Arc::unwrap_or_clone(networks.0)
+    }
+}
 
 impl TaskNetworks {
     /// None: they have no room in a record.
@@ -80,7 +96,7 @@ impl TaskNetworks {
         let overlays = membership.networks.iter().filter(|(network, _)| network != HOST_NETWORK);
         let names = overlays.clone().flat_map(|(network, aliases)| aliases.iter().chain([network]));
         let bytes: usize = names.map(|name| name.len() + 1).sum();
-        (bytes <= TASK_NETWORKS_BYTES_MAX).then(|| Self(overlays.cloned().collect()))
+        (bytes <= TASK_NETWORKS_BYTES_MAX).then(|| Self(Arc::new(overlays.cloned().collect())))
     }
 
     pub(crate) fn networks(&self) -> impl Iterator<Item = &str> {
@@ -134,7 +150,7 @@ impl Membership {
 
     /// The same membership in other networks.
     pub(crate) fn within(&self, networks: &TaskNetworks) -> Self {
-        Self { networks: networks.0.clone().into_iter().collect(), ..self.clone() }
+        Self { networks: Aliases::from(networks.clone()).into_iter().collect(), ..self.clone() }
     }
 
     /// Whether the container has the addresses of its node.
