@@ -309,6 +309,7 @@ impl Node {
             }
             Section::Deltas(deltas) => {
                 parts.endpoints.handle_deltas(parts.core, members.list(), now, sender, deltas);
+                acks.follow_endpoints(parts, members.list());
                 PacketKind::Endpoints
             }
             Section::IHave(announced) => {

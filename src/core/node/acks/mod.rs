@@ -4,9 +4,10 @@
 //! reached over TCP only are asked over TLS, and those behind a broken link through a [`relay`]. A member that goes down, leaves or is removed meanwhile no longer counts,
 //! nor does a member that is not attached to the network of the endpoints.
 //!
-//! A node acknowledges a spec entry when it is on its disk, also if the question has come earlier. Endpoints of other nodes are held in memory only, so a node
+//! A node acknowledges a spec entry when it is on its disk. Endpoints of other nodes are held in memory only, so a node
 //! acknowledges them as soon as it has them, and a program on it that reports so has applied them
-//! ([`Command::Applied`](super::Command::Applied)). That also holds for the node that asks.
+//! ([`Command::Applied`](super::Command::Applied)). That also holds for the node that asks. A node remembers a question that comes
+//! too early, so the later rounds only make up for lost datagrams.
 //!
 //! A member that cannot store will not confirm a spec entry. It is asked, and stays among the missing ones, but no wait lasts for it.
 //!
@@ -42,7 +43,7 @@ pub const WAITS_MAX: usize = 64;
 const ASKED_AT_ONCE: usize = 128;
 /// Time between two rounds while some members have not been asked yet.
 const ROUND: Duration = Duration::from_millis(20);
-/// Time before the first round about endpoints, which are on their way, and before the second round about spec entries.
+/// Time before the second round.
 const FIRST: Duration = Duration::from_millis(5);
 /// Longest time between two rounds when all members have been asked. It starts with [`FIRST`] and doubles.
 const RETRY_MAX: Duration = Duration::from_millis(320);
@@ -50,7 +51,7 @@ const RETRY_MAX: Duration = Duration::from_millis(320);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a report of [`Command::Applied`](super::Command::Applied) counts.
 pub const APPLIED_REPORT_TTL: Duration = Duration::from_secs(60);
-/// Questions of other members that wait for the disk, at most. Further ones are asked again.
+/// Questions of other members that wait for their answer, at most. Further ones are asked again.
 const OWED_MAX: usize = 256;
 /// Spec entries in one datagram, at most. A question about more goes over TLS.
 const SPECS_MAX: usize = 24;
@@ -75,12 +76,12 @@ struct Wait {
     relayed: Option<Relayed>,
 }
 
-/// The question of another member about entries that are not on the disk yet.
+/// The question of another member that this node cannot confirm yet.
 #[derive(Debug)]
 struct Owed {
     /// The sender of the question. A later process of the member uses the same nonces.
     to: Identity,
-    versions: Vec<SpecVersion>,
+    subject: AckSubject,
     /// The question, if the sender has relayed it.
     relayed: Option<Question>,
     /// The member has asked again by then, if it still waits.
@@ -175,13 +176,10 @@ impl Acks {
         if matches!(subject, AckSubject::Endpoints(_)) && endpoints.is_applied_reported() {
             pending.insert(core.me.id);
         }
-        let (first, retry) = match subject {
-            AckSubject::Specs(_) => (Duration::ZERO, FIRST / 2),
-            AckSubject::Endpoints(_) => (FIRST, FIRST),
-        };
+        let retry = FIRST / 2;
         self.waits
             .insert(nonce, Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry, relayed: None });
-        core.timers.set(now.mono + first, Alarm::Acks(nonce));
+        core.timers.set(now.mono, Alarm::Acks(nonce));
         Some(nonce)
     }
 
@@ -230,6 +228,7 @@ impl Acks {
         }
         let open: Vec<_> = self.waits.keys().copied().collect();
         open.into_iter().for_each(|nonce| self.check_own_ack(parts, members, nonce));
+        self.follow_endpoints(parts, members);
     }
 
     /// Acknowledges in the name of this node, if it can.
@@ -288,32 +287,52 @@ impl Acks {
                 if parts.spec.has_stored(parts.core, &versions) {
                     return send_spec_ack(parts.core, to, &SpecAck::Ack { nonce });
                 }
-                self.owe(now, (sender, nonce, None), Owed { to, versions, relayed: None, until: now.mono + RETRY_MAX });
+                self.owe(now, (sender, nonce, None), to, AckSubject::Specs(versions), None);
             }
             SpecAck::Ack { nonce } => self.acked(parts, members, sender, nonce),
         }
     }
 
-    fn owe(&mut self, now: Now, key: OwedKey, owed: Owed) {
+    fn owe(&mut self, now: Now, key: OwedKey, to: Identity, subject: AckSubject, relayed: Option<Question>) {
         self.owed.retain(|_, owed| now.mono < owed.until);
         if self.owed.len() < OWED_MAX {
-            self.owed.insert(key, owed);
+            self.owed.insert(key, Owed { to, subject, relayed, until: now.mono + RETRY_MAX });
         }
     }
 
     /// Whether a member waits for entries to be on this node's disk.
     pub(super) fn are_owed(&self, now: Now) -> bool {
-        self.owed.values().any(|owed| now.mono < owed.until)
+        self.owed.values().any(|owed| now.mono < owed.until && matches!(owed.subject, AckSubject::Specs(_)))
     }
 
     /// The entry in a slot is on the disk: answers the questions that have waited for it.
     pub(super) fn spec_stored(&mut self, core: &mut Context, members: &MemberList, spec: &Spec, slot: u64) {
-        self.owed.retain(|(id, nonce, asker), Owed { to, versions, relayed, .. }| {
-            let is_due = versions.iter().any(|version| version.slot == slot) && spec.has_stored(core, versions);
-            if is_due && members.identity(*id) == Some(*to) {
-                match asker.zip(relayed.as_ref()) {
-                    Some(((asker, _), question)) => relay::answer(core, members, *id, asker, question),
-                    None => send_spec_ack(core, *to, &SpecAck::Ack { nonce: *nonce }),
+        self.answer_owed(core, members, |core, subject| {
+            let AckSubject::Specs(versions) = subject else { return false };
+            versions.iter().any(|version| version.slot == slot) && spec.has_stored(core, versions)
+        });
+    }
+
+    /// Deltas have arrived, or a program has applied them: answers the questions that have waited for that.
+    pub(super) fn follow_endpoints(&mut self, parts: &mut Parts<'_>, members: &MemberList) {
+        self.answer_owed(parts.core, members, |core, subject| {
+            matches!(subject, AckSubject::Endpoints(version) if parts.endpoints.has_applied(core, *version))
+        });
+    }
+
+    fn answer_owed(
+        &mut self,
+        core: &mut Context,
+        members: &MemberList,
+        mut is_due: impl FnMut(&Context, &AckSubject) -> bool,
+    ) {
+        self.owed.retain(|&(id, nonce, asker), Owed { to, subject, relayed, .. }| {
+            let is_due = is_due(core, subject);
+            if is_due && members.identity(id) == Some(*to) {
+                match (asker.zip(relayed.as_ref()), subject) {
+                    (Some(((asker, _), question)), _) => relay::answer(core, members, id, asker, question),
+                    (None, AckSubject::Specs(_)) => send_spec_ack(core, *to, &SpecAck::Ack { nonce }),
+                    (None, AckSubject::Endpoints(_)) => send_endpoint_ack(core, *to, &EndpointAck::Ack { nonce }),
                 }
             }
             !is_due
@@ -331,21 +350,20 @@ impl Acks {
     ) {
         match message {
             EndpointAck::Request { nonce, version } => {
-                let (core, endpoints) = (&mut *parts.core, &mut *parts.endpoints);
-                let store = endpoints.store();
-                let has_version = store.has_version(version.scope, version.owner, version.version);
-                let answer = if !store.holds(version.scope) {
-                    EndpointAck::NotAttached { nonce }
+                let Parts { core, endpoints, .. } = parts;
+                let answer = if !endpoints.store().holds(version.scope) {
+                    Some(EndpointAck::NotAttached { nonce })
                 } else if core.config.has(Mutant::FalseAcks) || endpoints.has_applied(core, version) {
-                    EndpointAck::Ack { nonce }
-                } else if has_version {
-                    // The sender asks again.
-                    return;
+                    Some(EndpointAck::Ack { nonce })
                 } else {
-                    return endpoints.want(core, now, sender, version, false);
+                    endpoints.want(core, now, sender, version, false);
+                    None
                 };
-                if let Some(to) = members.identity(sender) {
-                    send_endpoint_ack(core, to, &answer);
+
+                let Some(to) = members.identity(sender) else { return };
+                match answer {
+                    Some(answer) => send_endpoint_ack(core, to, &answer),
+                    None => self.owe(now, (sender, nonce, None), to, AckSubject::Endpoints(version), None),
                 }
             }
             EndpointAck::Ack { nonce } => self.acked(parts, members, sender, nonce),

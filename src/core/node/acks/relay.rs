@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt as _;
 
-use super::{AckSubject, Acks, Owed, RETRY_MAX};
+use super::{AckSubject, Acks, RETRY_MAX};
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
 use crate::node::members::member::Identity;
@@ -118,11 +118,13 @@ impl Acks {
             RelayedAck::Question { asker, question } => {
                 if has_or_wants(parts, now, sender, &question.subject) {
                     answer(parts.core, members, sender, asker, &question);
-                } else if let (Subject::Specs(versions), Some(to)) = (&question.subject, members.identity(sender)) {
+                } else if let Some(to) = members.identity(sender) {
                     let Ticket { nonce, part } = question.ticket;
-                    let (versions, until) = (versions.clone(), now.mono + RETRY_MAX);
-                    let owed = Owed { to, versions, relayed: Some(question), until };
-                    self.owe(now, (sender, nonce, Some((asker, part))), owed);
+                    let subject = match &question.subject {
+                        Subject::Specs(versions) => AckSubject::Specs(versions.clone()),
+                        Subject::Endpoints(version) => AckSubject::Endpoints(*version),
+                    };
+                    self.owe(now, (sender, nonce, Some((asker, part))), to, subject, Some(question));
                 }
             }
             RelayedAck::Answer { asker, ticket, signature } => {
