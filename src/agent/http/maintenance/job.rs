@@ -37,6 +37,8 @@ pub(super) struct Job {
     end: Instant,
     told: watch::Sender<Told>,
     events: watch::Receiver<u64>,
+    /// The number of answered questions at the last look.
+    confirmations: u64,
     /// When the present wait has begun, and when its last pause has ended.
     waits_since: Instant,
     woken: Instant,
@@ -48,6 +50,7 @@ impl Job {
         let began = Instant::now();
         let job = Self {
             events: membership.event_log.changes(),
+            confirmations: membership.core.progress().confirmations,
             membership,
             warnings: Vec::new(),
             problems: Vec::new(),
@@ -115,10 +118,19 @@ impl Job {
         let (shortest, longest) = LOOK_INTERVAL;
         let look = self.woken.max(self.waits_since).elapsed();
         let interval = (self.waits_since.elapsed() / 4).clamp(shortest, longest);
-        // The event log lives as long as the membership.
-        let _ = timeout(interval.min(self.left()), self.events.changed()).await;
-        sleep((look * PAUSE_FACTOR).min(longest).min(self.left())).await;
+        let (left, confirmations) = (self.left(), self.confirmations);
+        tokio::select! {
+            // The event log lives as long as the membership.
+            _ = timeout(interval.min(left), self.events.changed()) => {}
+            Ok(_) = self.membership.core.wait(|progress| progress.confirmations != confirmations) => {}
+        }
+        // The timer would round the pause of a small cluster up to whole milliseconds.
+        let pause = (look * PAUSE_FACTOR).min(longest).min(self.left());
+        if pause >= Duration::from_millis(1) {
+            sleep(pause).await;
+        }
         self.events.mark_unchanged();
+        self.confirmations = self.membership.core.progress().confirmations;
         self.woken = Instant::now();
         true
     }
