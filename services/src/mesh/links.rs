@@ -300,21 +300,10 @@ fn set_option(link: &str, name: &str, value: &str) -> Result<()> {
 /// which they came. Bridges drop such packets by default, if the kernel filters bridged packets, as it does for Docker.
 ///
 /// # Errors
-/// `bridge` fails.
+/// The kernel refuses a port. The other ports get the mode all the same.
 pub(crate) fn allow_hairpin() -> Result<()> {
-    let listed = || rows("bridge -j -d link show").map(|rows| without_hairpin(&rows));
-    let set = |port: &String| run_line(&format!("bridge link set dev {port} hairpin on")).err();
-    let refused: Vec<_> = listed()?.into_iter().filter_map(|port| Some((set(&port)?, port))).collect();
-    // The container of a port may have ended meanwhile.
-    let left = if refused.is_empty() { Vec::new() } else { listed()? };
-    refused.into_iter().find(|(_, port)| left.contains(port)).map_or(Ok(()), |(error, _)| Err(error))
-}
-
-/// The ports of the bridge that do not send packets back. Before version 5.17, `bridge` lists a bridge as its own port.
-fn without_hairpin(rows: &[Value]) -> Vec<String> {
-    let is_set = |row: &Value| row.get("hairpin").and_then(Value::as_bool) == Some(true);
-    let ports = rows.iter().filter(|row| field(row, "master") == Some(BRIDGE) && !is_set(row));
-    ports.filter_map(|row| field(row, "ifname")).filter(|name| *name != BRIDGE).map(str::to_owned).collect()
+    let ports = Device::ports_of(BRIDGE)?.unwrap_or_default();
+    ports.iter().filter(|port| !port.has_hairpin).map(Device::set_hairpin).fold(Ok(()), Result::and)
 }
 
 /// Removes all links, if they exist.
@@ -341,20 +330,7 @@ pub(crate) fn present_subnet(pool: Pool) -> Result<Option<Subnet>> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
-    use serde_json::json;
-
     use super::*;
-
-    #[test]
-    fn bridge_that_is_listed_as_its_own_port_gets_no_hairpin() {
-        let rows = [
-            json!({ "ifname": BRIDGE, "master": BRIDGE }),
-            json!({ "ifname": "veth1", "master": BRIDGE, "hairpin": false }),
-            json!({ "ifname": "veth2", "master": BRIDGE, "hairpin": true }),
-            json!({ "ifname": "veth3", "master": "docker0", "hairpin": false }),
-        ];
-        assert_eq!(without_hairpin(&rows), ["veth1"]);
-    }
 
     #[test]
     fn only_the_difference_is_changed() {

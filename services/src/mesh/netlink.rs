@@ -21,7 +21,7 @@ const NEW_CHAIN: u16 = of_nftables(3);
 const GET_CHAIN: u16 = of_nftables(4);
 const GET_RULE: u16 = of_nftables(7);
 /// `NLM_F_DUMP`
-const ALL: u16 = 0x300;
+pub(super) const ALL: u16 = 0x300;
 /// `NFT_MSG_GETSETELEM`
 const GET_ELEMENT: u16 = of_nftables(13);
 /// `NFNL_MSG_BATCH_BEGIN` and `NFNL_MSG_BATCH_END`

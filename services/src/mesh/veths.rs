@@ -1,12 +1,13 @@
 //! Which interface on the bridge belongs to which container. The engine gives them names by chance, so the agent looks inside the container.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::fs;
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -15,8 +16,8 @@ use super::config::BRIDGE;
 use super::device::Device;
 use crate::cluster::SharedTables;
 use crate::engine::Docker;
-use crate::host::tools::{self, LastError};
-use crate::model::json::field;
+use crate::host::netns;
+use crate::host::tools::LastError;
 use crate::model::net::only_v4;
 use crate::model::network::DOCKER_NETWORK;
 
@@ -34,30 +35,27 @@ pub(super) fn interfaces() -> BTreeSet<String> {
     listed.lines().filter_map(|line| Some(line.split_once(':')?.0.trim().to_owned())).collect()
 }
 
-fn number(row: &Value, key: &str) -> Option<u64> {
-    row.get(key)?.as_u64()
-}
-
-/// The output of a program. Each container needs one, and the rules are written on this thread.
-async fn rows(line: String) -> Result<Vec<Value>> {
-    spawn_blocking(move || tools::rows(&line)).await?
+/// The devices of a container. None: it has ended.
+async fn devices_of(pid: impl Display) -> Result<Option<Vec<Device>>> {
+    let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
+    let read = move || match netns::inside(&namespace, Device::all) {
+        Err(_) if fs::read_link(&namespace).is_err() => Ok(None),
+        read => read.map(Some),
+    };
+    spawn_blocking(read).await?
 }
 
 /// Finds the containers of new interfaces. Returns whether each one has a container now.
 ///
 /// # Errors
-/// `ip` or `nsenter` fails.
+/// The kernel does not list devices.
 async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
-    if Device::read(BRIDGE)?.is_none() {
+    let Some(ports) = spawn_blocking(|| Device::ports_of(BRIDGE)).await?? else {
         known.clear();
         return Ok(false);
-    }
-    let links = rows(format!("ip -j link show master {BRIDGE}")).await?;
-    let ends = links.iter().filter_map(|link| {
-        Some((field(link, "ifname").as_str()?.to_owned(), [number(link, "ifindex")?, number(link, "link_index")?]))
-    });
-    let ends: BTreeMap<_, _> = ends.collect();
-    known.retain(|name, _| ends.contains_key(name));
+    };
+    let ends: Vec<_> = ports.into_iter().filter(|port| port.peer.is_some()).collect();
+    known.retain(|name, _| ends.iter().any(|end| end.name == *name));
     if known.len() == ends.len() {
         return Ok(true);
     }
@@ -70,21 +68,17 @@ async fn find(docker: &Docker, known: &mut Veths) -> Result<bool> {
         };
         let Ok(container) = docker.container(id).await else { break };
         let pid @ 1.. = container.state.pid else { continue };
-        let inside = match rows(format!("nsenter --target {pid} --net ip -j link show")).await {
-            Ok(inside) => inside,
-            // The container has ended.
-            Err(_) if fs::read_link(format!("/proc/{pid}/ns/net")).is_err() => continue,
+        let inside = match devices_of(pid).await {
+            Ok(inside) => inside.unwrap_or_default(),
             Err(error) => {
                 read = Err(error);
                 continue;
             }
         };
-        let is_inside = |[outer, inner]: [u64; 2]| {
-            inside
-                .iter()
-                .any(|link| number(link, "ifindex") == Some(inner) && number(link, "link_index") == Some(outer))
+        let leads_inside = |end: &&Device| {
+            inside.iter().any(|device| Some(device.index) == end.peer && device.peer == Some(end.index))
         };
-        known.extend(ends.iter().find(|(_, ends)| is_inside(**ends)).map(|(name, _)| (name.clone(), address)));
+        known.extend(ends.iter().find(leads_inside).map(|end| (end.name.clone(), address)));
     }
     read.map(|()| known.len() == ends.len())
 }
@@ -128,7 +122,7 @@ pub(super) async fn follow(docker: Docker, tables: SharedTables, found: watch::S
             });
         }
         tokio::select! {
-            () = async { drop(changes.wait_for(|()| tables.snapshot().own_stamp() != seen).await) } => {}
+            () = async { drop(changes.wait_for(|_| tables.snapshot().own_stamp() != seen).await) } => {}
             () = sleep(INTERVAL) => {}
         }
     }

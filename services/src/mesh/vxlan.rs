@@ -29,7 +29,7 @@ impl Vxlan {
         let Self { name, id, port, local, through } = self;
         let kind = Kind::Vxlan { id, port, local: (!local.is_unspecified()).then_some(local) };
         match Device::read(name)? {
-            Some(device) if device == (Device { hardware: subnet.mac(), kind }) => return Ok(()),
+            Some(device) if device.hardware == subnet.mac() && device.kind == kind => return Ok(()),
             Some(Device { kind: Kind::Vxlan { .. }, .. }) => _ = run_line(&format!("ip link del {name}"))?,
             Some(_) => bail!("{name} exists, but is no VXLAN device: rename or delete it"),
             None => {}

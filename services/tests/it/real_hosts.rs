@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use serde_json::Value;
@@ -84,37 +83,14 @@ pub(crate) fn follow_finding(cluster: &Cluster, text: &str) {
 }
 
 #[test]
-fn old_or_failing_bridge_program_holds_back_no_other_step() {
+fn port_of_a_new_task_sends_its_packets_back() {
     with_tools(&[], |dir| {
         let mut cluster = Cluster::of(dir, present_programs(), 1);
-        // As before version 5.17, it lists the bridge as its own port, which takes no hairpin.
-        let script = format!(
-            r#"#!/bin/sh
-            PATH=${{PATH#*:}}
-            case "$*" in
-              "-j -d link show") bridge "$@" | sed 's/^\[{{/[{{"ifname":"gossipd0","master":"gossipd0"}},{{/' ;;
-              "link set "*) [ ! -e {}/refuse ] && bridge "$@" ;;
-              *) exec bridge "$@" ;;
-            esac"#,
-            dir.display()
-        );
-        fs::write(dir.join("bridge"), script).unwrap();
-        fs::set_permissions(dir.join("bridge"), fs::Permissions::from_mode(0o755)).unwrap();
-        fs::write(dir.join("refuse"), "").unwrap();
+        cluster.hosts[0].start_agent();
+        cluster.wait_for_agents();
         let host = &mut cluster.hosts[0];
-        let state = ("GOSSIPD_SERVICES_STATE_DIR", host.dir.join("services-state").display().to_string());
-        let path = [("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap())), state];
-        let words = [&host.program("gossipctl-service"), "--socket", &host.socket(), "agent"];
-        host.agent = Some(Running::start(&host.namespace, &host.log("agent.log"), &words, &path));
-        wait_for("the first pass", || {
-            let own = http(host.socket().as_ref(), "GET", "/v1/members/self", "")?.body;
-            serde_json::from_str::<Value>(&own).unwrap()["services_agent"].as_u64().ok_or(own)
-        });
         // It waits until the agent has applied the change.
         host.start_task();
-        wait_for("the finding", || remedy(host, "hairpin"));
-        fs::remove_file(dir.join("refuse")).unwrap();
-        wait_for_end_of_finding(host, "not up to date");
         host.namespace.sh("bridge -d link show dev task0 | grep 'hairpin on'").unwrap();
     });
 }
