@@ -44,9 +44,11 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, Result};
+use futures_util::FutureExt as _;
 use gossipd::api::{Endpoint, Member};
 use gossipd::client::{Client, MemberTable, NetworkTable, Notice, ResyncReason, Standing, Update, WatchOptions};
 use gossipd::record::network::EndpointId;
@@ -438,7 +440,7 @@ impl Tables {
 pub(crate) struct SharedTables {
     tables: watch::Sender<Arc<Tables>>,
     /// See [`SharedTables::changes_beside_registers`].
-    beside_registers: watch::Sender<()>,
+    beside_registers: watch::Sender<Stamp>,
     /// See [`SharedTables::reconnect`].
     reconnect: Arc<Notify>,
 }
@@ -446,7 +448,7 @@ pub(crate) struct SharedTables {
 impl SharedTables {
     pub(crate) fn new() -> Self {
         let tables = watch::Sender::new(Arc::new(Tables::new()));
-        Self { tables, beside_registers: watch::Sender::new(()), reconnect: Arc::default() }
+        Self { tables, beside_registers: watch::Sender::default(), reconnect: Arc::default() }
     }
 
     /// The tables as they are now.
@@ -460,17 +462,30 @@ impl SharedTables {
     }
 
     /// Tells of later changes, except those of registers. A stack writes many, and each would wake the thread of the reader.
-    pub(crate) fn changes_beside_registers(&self) -> watch::Receiver<()> {
+    ///
+    /// Lines that arrive together count as one change: a write that replaces an endpoint must not leave its port without a task for a moment.
+    pub(crate) fn changes_beside_registers(&self) -> watch::Receiver<Stamp> {
         self.beside_registers.subscribe()
     }
 
     /// The tables are copied only if a reader holds a snapshot at this moment.
     fn change(&self, change: impl FnOnce(&mut Tables)) {
-        let before = self.tables.borrow().stamps.beside_registers;
         self.tables.send_modify(|tables| change(Arc::make_mut(tables)));
-        if self.tables.borrow().stamps.beside_registers != before {
-            self.beside_registers.send_replace(());
+    }
+
+    fn end_batch(&self) {
+        let stamp = self.tables.borrow().stamps.beside_registers;
+        self.beside_registers.send_if_modified(|told| std::mem::replace(told, stamp) != stamp);
+    }
+
+    /// Waits for the next line. If that has not arrived, the changes so far are complete.
+    async fn after_batch<T>(&self, next: impl Future<Output = T>) -> T {
+        let mut next = pin!(next);
+        if let Some(arrived) = next.as_mut().now_or_never() {
+            return arrived;
         }
+        self.end_batch();
+        next.await
     }
 
     /// Takes what gossipd has told.
@@ -485,6 +500,7 @@ impl SharedTables {
                 tables.members.follow(&Notice::Standing(standing));
                 tables.stamps.touch_all();
             });
+            self.end_batch();
         }
     }
 
@@ -500,6 +516,7 @@ impl SharedTables {
             tables.volumes.remember(machines, &tables.members);
             tables.stamps.touch_all();
         });
+        self.end_batch();
     }
 
     /// Opens the event stream now: its own next try may be seconds away.
@@ -516,7 +533,7 @@ impl SharedTables {
         let mut recovery = Recovery::default();
         loop {
             let notice = tokio::select! {
-                notice = recovery.finish_during(self, updates.next_notice()) => notice.context("the event stream has ended")?,
+                notice = recovery.finish_during(self, self.after_batch(updates.next_notice())) => notice.context("the event stream has ended")?,
                 () = self.reconnect.notified() => {
                     updates = client.watch(WatchOptions::default());
                     let reason = ResyncReason::Gone("the event stream was interrupted".to_owned());

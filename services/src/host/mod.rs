@@ -6,7 +6,7 @@
 //! | [`tools`], [`netns`] | the network tools of the system; work in another network namespace |
 //! | [`listeners`], [`resolv_conf`], [`routes`] | the ports of other processes; the name servers; the routes |
 //! | [`names_link`] | the namespace of the name server of containers |
-//! | [`clock`], [`files`] | the time and new ids; files that are whole or absent |
+//! | [`clock`], [`pace`], [`files`] | the time and new ids; the pauses of a busy loop; files that are whole or absent |
 //! | [`http`] | heads and bodies of HTTP/1 |
 //! | [`link`], [`archive`] | messages and data on one connection; a tree of files as a stream |
 //! | [`logging`], [`metrics`] | what the agent tells about itself |
@@ -24,6 +24,7 @@ pub(crate) mod logging;
 pub(crate) mod metrics;
 pub(crate) mod names_link;
 pub(crate) mod netns;
+pub(crate) mod pace;
 pub(crate) mod resolv_conf;
 pub(crate) mod routes;
 pub(crate) mod socket_keeper;

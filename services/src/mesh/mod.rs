@@ -142,6 +142,7 @@ use crate::cluster::{SharedTables, Tables};
 use crate::engine::Docker;
 use crate::host::local::Local;
 use crate::host::metrics::MESH_PASSES;
+use crate::host::pace::Pace;
 use crate::host::tools::LastError;
 use crate::model::net::Subnet;
 use crate::model::problem::{Kind, Problem};
@@ -150,7 +151,7 @@ use crate::model::protocol::{AGENT_NUMBER, NETWORK};
 pub(crate) use self::boot::close_networks;
 pub(crate) use self::kernel::cleanup;
 
-/// Changes within this time are applied together.
+/// In a flood of changes, those within this time are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Time from a pass to the next one if only registers have changed. No node waits for such a pass, and a stack writes many registers.
 const REGISTERS_DELAY: Duration = Duration::from_millis(500);
@@ -240,8 +241,10 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
     // When the changes of the tables are looked at, and the time of the last look.
     let mut news_due: Option<Instant> = None;
     let mut looked = Instant::now();
+    let mut pace = Pace::new(BATCH_DELAY);
     loop {
-        if news_due.take_if(|at| *at <= Instant::now()).is_some() {
+        let has_news = news_due.take_if(|at| *at <= Instant::now()).is_some();
+        if has_news {
             looked = Instant::now();
             urgent_changes.mark_unchanged();
             changes.mark_unchanged();
@@ -265,6 +268,9 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
             let soon = agent.silent_nodes.changes().chain(&agent.claim_due).chain(&agent.sync_due);
             due = soon.copied().filter(|at| *at > Instant::now()).fold(due, Instant::min);
         }
+        if has_news {
+            pace.spend(looked);
+        }
         if confirmation_error.record(&agent.confirm().await) {
             due = due.min(Instant::now() + RETRY);
         }
@@ -272,7 +278,7 @@ pub(crate) async fn run_agent(shared: Shared, args: AgentArgs, end: impl Future<
 
         tokio::select! {
             Ok(()) = urgent_changes.changed() => {
-                let soon = Instant::now() + BATCH_DELAY;
+                let soon = pace.pause().unwrap_or_else(Instant::now);
                 news_due = Some(news_due.map_or(soon, |earlier| earlier.min(soon)));
             }
             Ok(()) = changes.changed(), if news_due.is_none() => {

@@ -60,6 +60,7 @@ use super::{mounted_files, volumes_file};
 use crate::blobs::exchange::has_sender;
 use crate::cluster::report::{Reporter, volume_troubles};
 use crate::host::metrics::{STARTS, TASKS};
+use crate::host::pace::Pace;
 use crate::host::tools::LastError;
 use crate::model::data::RESTART_GRACE_S_DEFAULT;
 use crate::model::document::Document;
@@ -128,6 +129,8 @@ struct Runner {
     left_since: Option<Instant>,
     /// See [`Decided::deadline`].
     deadline: Option<Instant>,
+    /// In a large deploy, each change of each task would lead to a plan on each node.
+    pace: Pace,
     #[cfg(test)]
     audit: audit::Audit,
 }
@@ -144,6 +147,13 @@ pub(crate) async fn run(access: Access, state_dir: &Path) -> ! {
     let mut last_error = LastError::default();
     loop {
         let due = runner.deadline.take().map_or(poll_due, |deadline| deadline.min(poll_due));
+        let pause = runner.pace.pause();
+        let next_change = async {
+            if let Some(end) = pause {
+                sleep_until(end).await;
+            }
+            changes.changed().await
+        };
         #[cfg(test)]
         let (needed, due, mut is_needless) = (due, due.min(runner.audit.due), false);
         tokio::select! {
@@ -153,7 +163,7 @@ pub(crate) async fn run(access: Access, state_dir: &Path) -> ! {
             Some(done) = done.recv() => runner.finished(done).await,
             () = engine.happened().tasks.notified() => runner.containers.set_old(),
             () = engine.happened().volumes.notified() => runner.volumes.set_old(),
-            Ok(()) = changes.changed() => {}
+            Ok(()) = next_change => {}
             Ok(()) = holds.changed() => {}
             () = sleep_until(due) => {
                 #[cfg(test)]
@@ -193,6 +203,7 @@ impl Runner {
             answered: Instant::now(),
             left_since: None,
             deadline: None,
+            pace: Pace::new(Duration::ZERO),
             #[cfg(test)]
             audit: audit::Audit::new(),
         }
@@ -303,7 +314,9 @@ impl Runner {
         let node = self.own_node(&tables, me);
         #[cfg(test)]
         self.audit.prepare(&mut self.decisions);
+        let begun = Instant::now();
         let decided = self.decisions.next(me, &self.own, &tables, &node);
+        self.pace.spend(begun);
         #[cfg(test)]
         self.audit.compare(&self.own, &self.decisions, &decided);
         let Decided { actions, delays, rollbacks, registers, deadline, .. } = decided;
