@@ -12,7 +12,7 @@ use crate::model::task::State;
 use crate::planner::failures::TOGETHER_MS;
 
 /// The rank of a singleton without data on disk that was claimed without a majority. It gives way to each other task of its slot, except
-/// a younger one with this rank.
+/// one with this rank that has run for a shorter time.
 pub(super) const PROVISIONAL: i32 = -1_000;
 /// How long a running singleton keeps its slot on a node whose agent is missing, in milliseconds: enough for a slow upgrade.
 const AGENT_LIMIT_MS: u64 = 300_000;
@@ -74,8 +74,13 @@ impl Planner<'_> {
     pub(super) fn order<'b>(&self, task: &'b Task) -> (bool, Reverse<u64>, i32, u64, &'b str) {
         let rank = if self.service.has_one_task_per_slot() { task.rank.saturating_neg() } else { task.rank };
         let is_astray = self.service.has_homes() && self.view.storage.is_given_up(task) || self.is_displaced(task);
-        let created_ms = if task.rank == PROVISIONAL { task.created_ms } else { 0 };
-        (is_astray, Reverse(task.version), rank, created_ms, &task.id)
+        let since_ms = match task.state {
+            _ if task.rank != PROVISIONAL => 0,
+            // The older claim may have waited for a task that it could not reach, while the other one has served.
+            State::Running => task.at_ms,
+            _ => task.created_ms,
+        };
+        (is_astray, Reverse(task.version), rank, since_ms, &task.id)
     }
 
     /// Whether a task that has to run alone gives way to one on another node.

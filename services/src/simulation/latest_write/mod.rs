@@ -405,22 +405,19 @@ fn lives_that_were_red_keep_the_latest_write() {
         (2_708_650, 8, "a job waits for a folder, and its database is renamed before its first start"),
         (2_710_762, 12, "a constraint names the node that a volume has left"),
         (2_711_964, 12, "gossipd stops a moment after a writer has started on a network drive"),
+        (2_712_071, 12, "a drain moves a task in an even split, and the other half has the older claim"),
         (2_712_933, 12, "a constraint excludes a home without files"),
     ] {
         assert_eq!(live(seed, steps).1, None, "{story}");
     }
 }
 
-/// The faults that are left, as the manual describes them. A cure moves its seed to the test above.
+/// The fault that is left, as the manual describes it. A fix moves its seed to the test above.
 #[test]
 #[ignore = "long"]
 fn known_faults_are_still_red() {
-    for (seed, rule, fault) in [
-        (2_712_071, "lost memory", "a drain moves a task in an even split, and the other half starts a substitute"),
-        (2_712_302, "older files", "a job reads a volume that no service has written while its node is drained"),
-    ] {
-        assert!(live(seed, 12).1.is_some_and(|broken| broken.starts_with(rule)), "{fault}");
-    }
+    let fault = "a job reads a volume that no service has written while its node is drained";
+    assert!(live(2_712_302, 12).1.is_some_and(|broken| broken.starts_with("older files")), "{fault}");
 }
 
 /// Each of these faults was in gossipd 0.11.0.
