@@ -744,8 +744,8 @@ fn write_is_acked_when_the_programs_that_report_have_applied_it() {
     world.set(2, 1, Some(web(6)));
     world.run_for(100 * MS);
     world.command(1, Command::Applied(Some(other)));
-    world.run_for(500 * MS);
-    assert_eq!(awaited(&world), []);
+    world.run_for(2 * MS);
+    assert_eq!(awaited(&world), [], "the answer waits for no further question");
 }
 
 #[test]
