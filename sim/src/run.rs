@@ -91,30 +91,22 @@ pub fn run_plan(plan: &Plan) -> Outcome {
 
 /// Runs `plan` with a log.
 pub fn run_logged(plan: &Plan, logs: Logs) -> Outcome {
-    run_with(plan, timeline(plan), plan.config(), logs)
+    Run::new(plan.clone(), plan.config(), logs).take(timeline(plan))
 }
 
-/// Runs `plan` without the audits and the figures of each second. They take a fifth of the time, and change no node.
+/// Runs `plan` without the audits, the checks of endpoint tables and the figures of each second. They change no node, and take much of the time.
 pub(crate) fn run_without_audits(plan: &Plan) -> Outcome {
     let mut steps = timeline(plan);
     steps.retain(|(_, step)| !matches!(step, Step::Second(_)));
-    run_with(plan, steps, plan.config(), Logs::Off)
+    let mut run = Run::new(plan.clone(), plan.config(), Logs::Off);
+    run.world.ignore_tables();
+    run.take(steps)
 }
 
 /// Runs `plan` with this mutant on every host.
 #[cfg(feature = "mutants")]
 pub fn run_mutant(plan: &Plan, mutant: gossipd::node::Mutant) -> Outcome {
-    run_with(plan, timeline(plan), Config { mutant: Some(mutant), ..plan.config() }, Logs::Off)
-}
-
-fn run_with(plan: &Plan, steps: Vec<(u64, Step)>, config: Config, logs: Logs) -> Outcome {
-    let mut run = Run::new(plan.clone(), config, logs);
-    for (at_us, step) in steps {
-        run.advance(at_us, at_us);
-        run.step(&step);
-    }
-    run.advance(plan.span_us, plan.span_us);
-    run.finish()
+    Run::new(plan.clone(), Config { mutant: Some(mutant), ..plan.config() }, Logs::Off).take(timeline(plan))
 }
 
 /// All steps of a plan, by time.
@@ -226,6 +218,16 @@ impl Run {
         };
         run.take_new_events();
         run
+    }
+
+    /// Takes these steps, and runs to the end.
+    fn take(mut self, steps: Vec<(u64, Step)>) -> Outcome {
+        for (at_us, step) in steps {
+            self.advance(at_us, at_us);
+            self.step(&step);
+        }
+        self.advance(self.plan.span_us, self.plan.span_us);
+        self.finish()
     }
 
     /// Makes room for the faults and actions at the end of the plan's lists that the run does not know yet.

@@ -116,7 +116,9 @@ impl World {
                 self.schedule_input(host, 0, Input::Wait(Awaited::Table(*version, at_us)));
             }
         }
-        if let Ok(Some(version)) = outcome {
+        if let Ok(Some(version)) = outcome
+            && !self.oracle.endpoints.is_off
+        {
             self.follow_tables(host);
             self.note_new_content((self.owner(host), scope_number(version.scope)));
             // The only moment at which two nodes surely differ.
@@ -135,10 +137,20 @@ impl World {
         }
     }
 
+    /// From now on, no check looks at endpoint tables. Their oracle keeps a copy of each record for each node.
+    pub(crate) const fn ignore_tables(&mut self) {
+        self.oracle.endpoints.is_off = true;
+    }
+
+    /// The node on `host`, if the oracle follows its tables.
+    fn followed_node(&self, host: HostId) -> Option<&Node> {
+        if self.oracle.endpoints.is_off { None } else { self.node(host) }
+    }
+
     /// Tells the oracle what the node on `host` has put in force in its own tables.
     pub(super) fn follow_own_tables(&mut self, host: HostId) {
         let target = self.host(host);
-        let Some(tables) = self.node(host).map(Node::endpoints) else { return };
+        let Some(tables) = self.followed_node(host).map(Node::endpoints) else { return };
         let since = |scope| target.own_writes.followed.get(&scope).copied().unwrap_or_default();
         let deltas: Vec<_> =
             own_scopes(tables).filter_map(|scope| tables.delta_since(scope, target.node_id(), since(scope))).collect();
@@ -282,6 +294,9 @@ impl World {
 
     /// `observer` reports a change of a record. `marks`: since when its owner is down, before and after.
     pub(super) fn note_endpoint(&mut self, observer: HostId, change: &RecordChange, marks: (Option<u64>, Option<u64>)) {
+        if self.oracle.endpoints.is_off {
+            return;
+        }
         let id = change.owner();
         let Some(owner) = self.owner_of(id) else {
             return self.checks.record_written(observer, false, || format!("a record of the unknown node {id}"));
@@ -335,7 +350,7 @@ impl World {
 
     /// After an input: each table of the node on `host` must equal what its owner wrote at that version.
     pub(super) fn follow_tables(&mut self, host: HostId) {
-        let Some(node) = self.node(host) else { return };
+        let Some(node) = self.followed_node(host) else { return };
         let (applied, has_pending) = (node.stats().deltas_applied, node.endpoints().pending() > 0);
         let shown = self.oracle.view_mut(host).endpoints_mut();
         let (changes, had_pending) = (shown.take_changes(applied), shown.replace_pending(has_pending));

@@ -70,6 +70,8 @@ pub(in crate::world) struct LostTables {
 /// All endpoint tables.
 #[derive(Debug, Default)]
 pub struct EndpointOracle {
+    /// The run follows and checks no table.
+    pub(in crate::world) is_off: bool,
     tables: BTreeMap<TableId, Table>,
     /// Owners whose versions do not tell the content, as when several nodes use one id: their tables are not checked.
     ambiguous: BTreeSet<u32>,
@@ -130,9 +132,9 @@ impl EndpointOracle {
 
     // ---- content -------------------------------------------------------------------------------------------------
 
-    /// Whether no owner has written anything.
+    /// Whether there is no table to check.
     pub(in crate::world) fn is_empty(&self) -> bool {
-        self.tables.is_empty()
+        self.is_off || self.tables.is_empty()
     }
 
     pub(in crate::world) fn tables(&self) -> impl Iterator<Item = TableId> {
