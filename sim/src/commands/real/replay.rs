@@ -8,9 +8,7 @@ use std::time::Instant;
 
 use gossip_sim::Plan;
 use gossip_sim::results::metrics::{expectations, figures_of_members};
-use gossip_sim::results::outcome::{
-    CheckResult, Detection, FaultLane, Outcome, Protocol, Requests, StatusChange, Verdict,
-};
+use gossip_sim::results::outcome::{CheckResult, Detection, FaultLane, Outcome, Protocol, StatusChange, Verdict};
 use gossip_sim::results::requests::Summary;
 use gossip_sim::results::services;
 use gossip_sim::scenario::periods::Period;
@@ -61,7 +59,6 @@ struct Replay<'a> {
     hosts: BTreeMap<NodeId, usize>,
     views: Vec<StreamState>,
     changes: Vec<StatusChange>,
-    requests: Vec<Requests>,
     healed_us: Option<u64>,
 }
 
@@ -77,8 +74,8 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
     let streams = Streams { began, from_us, hosts: &replay.hosts, records, periods, write_lanes };
     let (services, requests) =
         service_clients::measure(plan, &streams, |one, other, us| replay.is_open(one, other, us));
-    replay.requests = requests;
     let mut figures = replay.figures(&detections);
+    figures.extend(Summary::figures(&plan.named_regions(), &requests));
     figures.extend(services::figures(&plan.named_regions(), &services));
     let mut expectations = expectations(&plan.bounds, &figures);
     expectations.retain(|expectation| expectation.actual.is_some());
@@ -90,7 +87,7 @@ pub(super) fn outcome(plan: &Plan, recording: &Recording<'_>) -> Outcome {
     } else {
         Verdict::Passed
     };
-    let Replay { changes, requests, .. } = replay;
+    let Replay { changes, .. } = replay;
     Outcome {
         scenario: plan.scenario.clone(),
         about: plan.about.clone(),
@@ -156,7 +153,6 @@ impl<'a> Replay<'a> {
             hosts: ids.iter().enumerate().filter_map(|(host, id)| Some(((*id)?, host))).collect(),
             views: ids.iter().map(|_| StreamState::default()).collect(),
             changes: Vec::new(),
-            requests: Vec::new(),
             healed_us: None,
         }
     }
@@ -299,7 +295,6 @@ impl<'a> Replay<'a> {
         ];
 
         let mut figures = figures_of_members(self.plan, &self.changes, crashes);
-        figures.extend(Summary::figures(&self.plan.named_regions(), &self.requests));
         figures.extend(further.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
         figures
     }
