@@ -319,18 +319,13 @@ impl Detector {
         }
     }
 
-    /// An ICMP message says that `to` is closed. TCP decides for the probes of that address.
-    pub(super) fn hurry_indirect(&mut self, core: &mut Context, now: Now, to: SocketAddr) {
-        let refused = self.indirect.iter().filter(|(_, probe)| probe.target.addr == to && !probe.icmp_refused);
-        for key in refused.map(|(key, _)| *key).collect::<Vec<_>>() {
-            let Some(probe) = self.indirect.get_mut(&key) else { continue };
+    /// An ICMP message says that `to` is closed. Returns whether this node probes that address for another member.
+    pub(in crate::node) fn handle_refusal(&mut self, to: SocketAddr) -> bool {
+        let mut is_indirect = false;
+        for probe in self.indirect.values_mut().filter(|probe| probe.target.addr == to) {
             probe.icmp_refused = true;
-            let (target, until) = (probe.target, probe.until);
-            match probe.tcp {
-                Tcp::Refused => self.finish_indirect(core, key, ProbeResult::Refused),
-                Tcp::NotTried => self.connect_for(core, now, key, target, until),
-                Tcp::Pending | Tcp::NotSent | Tcp::Timeout | Tcp::Unresponsive => {}
-            }
+            is_indirect = true;
         }
+        is_indirect
     }
 }

@@ -85,7 +85,6 @@ mod signs;
 mod timeouts;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use self::decision::{Standing, Tcp};
@@ -399,13 +398,6 @@ impl Detector {
     /// Whether ICMP refusals in a member's name are ignored, because one was false a moment ago.
     pub(super) fn ignores_refusals(&self, now: Now, id: NodeId) -> bool {
         self.history.ignores_refusals(id, now.mono)
-    }
-
-    /// An ICMP message says that `to` is closed. Returns whether this node probes that address for another member.
-    pub(super) fn handle_refusal(&mut self, core: &mut Context, now: Now, to: SocketAddr) -> bool {
-        let is_indirect = self.indirect.values().any(|probe| probe.target.addr == to);
-        self.hurry_indirect(core, now, to);
-        is_indirect
     }
 }
 

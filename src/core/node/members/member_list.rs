@@ -605,11 +605,6 @@ impl MemberList {
         self.distances.measured(id, self.acked_rtt(id))
     }
 
-    /// The same for an address, if an active member is there.
-    pub(in crate::node) fn rtt_to(&self, addr: SocketAddr) -> Option<Duration> {
-        self.active_with(addr).find_map(|id| self.measured_rtt(id))
-    }
-
     /// The active members that have this address. Of several, one runs at most.
     pub(in crate::node) fn active_with(&self, addr: SocketAddr) -> impl Iterator<Item = NodeId> {
         let identities = self.iter_active().map(|member| member.swim.identity);

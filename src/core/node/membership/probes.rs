@@ -410,7 +410,7 @@ impl Members {
     pub(in crate::node) fn handle_icmp_refusal(&mut self, parts: &mut Parts<'_>, now: Now, to: SocketAddr) {
         // A member that only probes the address for others leaves the next steps to them. Else every prober would ask
         // more probers, and all members would connect to one machine within milliseconds.
-        let is_indirect = parts.detector.handle_refusal(parts.core, now, to);
+        let is_indirect = parts.detector.handle_refusal(to);
         let target = self.list.iter_active().find(|member| member.swim.identity.addr == to);
         // This node has only told a suspect that another member checks.
         let is_only_told = |id| !parts.detector.is_probing(id) && self.list.accuser(id).is_some();

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foca::{Header, Member as Update, Message};
-use rand::RngExt as _;
 
 use super::Members;
 use super::foca_adapter::{kind_of, update_of};
@@ -17,7 +16,6 @@ use super::sync_schedule::is_usable;
 use crate::node::cause::Cause;
 use crate::node::context::Context;
 use crate::node::counters::PacketKind;
-use crate::node::failure_detector::Trigger;
 use crate::node::generation::is_plausible;
 use crate::node::members::foca_codec::Packet;
 use crate::node::members::member::{FocaIdentity, Identity, Member, StatusChange, SwimState};
@@ -33,8 +31,6 @@ use crate::wire::rpc::{Liveness, MEMBERS_MAX};
 
 /// A member that runs for so many seconds is known to all others, unless they were cut off.
 const KNOWN_AFTER_S: u64 = 10;
-/// So many nodes probe one that is not, on average.
-const STRANGER_PROBES: u32 = 16;
 
 /// The updates of one packet, sorted.
 #[derive(Default)]
@@ -70,9 +66,6 @@ impl Members {
             self.end_maintenance_of_predecessor(parts, now, new.swim);
         }
         self.note_absence(now, old.as_ref(), &new);
-        if old.is_none() {
-            self.probe_stranger(parts, now, new.swim);
-        }
         self.spread_update(parts, now, old.as_ref(), new.swim);
         let old = old.map(|old| parts.endpoints.follow_return(parts.core, &self.list, now, old, &new));
         // Listeners do not see a change of the incarnation alone.
@@ -93,20 +86,6 @@ impl Members {
             self.sync.search_soon(parts.core, &self.list, now);
         }
         self.foca.adapt_to_size(parts.core, self.list.active_count() + 1);
-    }
-
-    /// This node hears for the first time of a member that is said to run for a while. Perhaps it is gone, and the member that
-    /// tells of it was cut off. So some nodes probe it at once. If another member runs at its address now, it is as far away.
-    fn probe_stranger(&mut self, parts: &mut Parts<'_>, now: Now, new: SwimState) {
-        if should_be_known(now, new.identity.generation) && new.is_active() && parts.core.phase.has_synced() {
-            let others = u32::try_from(self.list.active_count()).unwrap_or(u32::MAX);
-            if parts.core.rng.random_ratio(STRANGER_PROBES.min(others), others.max(1)) {
-                if let Some(rtt) = self.list.rtt_to(new.identity.addr) {
-                    self.list.told_rtt(new.identity.id, rtt);
-                }
-                parts.detector.start(parts.core, &self.list, now, new.identity.id, Trigger::Doubt);
-            }
-        }
     }
 
     /// Removes a member that is not active, here and in foca.
