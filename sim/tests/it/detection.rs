@@ -127,9 +127,9 @@ fn with_a_longer_down_after_no_kind_of_silence_of_ten_seconds_makes_a_node_down(
 #[test]
 #[ignore = "long"]
 fn traffic_leaves_a_lost_region_within_a_second() {
-    let outcomes = runs("patient", REGIONS, "{ kind = 'crash', hosts = 'east', at_ms = 15_000 }", 4);
+    let outcomes = runs("patient", REGIONS, "{ kind = 'crash', hosts = 'east', at_ms = 15_000 }", 24);
     let took_ms = mean(&outcomes, |outcome| avoided_ms(outcome, 15_000, 8 * 11));
-    assert!(took_ms <= 1_000, "{took_ms} ms");
+    assert!(took_ms <= 900, "{took_ms} ms");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn each_step_of_a_single_failure_has_the_time_of_the_profile() {
         ("crash", lan.indirect_probe_timeout, lan.suspect_timeout),
     ] {
         let event = format!("{{ kind = '{kind}', hosts = [5], at_ms = 20_000, vary_ms = 1_000 }}");
-        for outcome in runs("lan", "nodes = 12\nnetwork.loss_ppm = 0\nrecovery.within_ms = 1_000", &event, 12) {
+        for outcome in runs("lan", "nodes = 12\nnetwork.loss_ppm = 0\nrecovery.within_ms = 1_000", &event, 60) {
             let times = |status| {
                 let changes = outcome.changes.iter().filter(|change| change.subject == 5 && change.new == Some(status));
                 Vec::from_iter(changes.map(|change| change.at_us))
@@ -213,4 +213,20 @@ fn each_step_of_a_single_failure_has_the_time_of_the_profile() {
             assert!(steps.iter().zip(limits).all(|(us, most)| *us <= most), "{kind} {}: {steps:?}", outcome.seed);
         }
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn member_without_udp_is_reached_by_connections_and_few_probers_are_asked() {
+    let events = "{ kind = 'cut', udp_only = true, hosts = 'a-5', at_ms = 6_000 }, { kind = 'crash', hosts = 'a-5', at_ms = 25_000 }";
+    let requests = mean(&runs("patient", &one_region(12), events, 6), |outcome| outcome.figures["rpcs"]);
+    assert!(requests <= 900, "{requests} requests");
+}
+
+#[test]
+#[ignore = "long"]
+fn two_hundred_new_nodes_know_each_other_within_half_a_second_of_the_last_start() {
+    let cluster = "nodes = 200\nseconds = 8\nstart.stagger_us = 5_000\nrecovery.within_ms = 5_000";
+    let took_ms = mean(&runs("patient", cluster, "", 8), |outcome| outcome.figures["formed_us"]) / MS;
+    assert!(took_ms <= 450, "{took_ms} ms");
 }
