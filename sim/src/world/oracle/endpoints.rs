@@ -6,7 +6,7 @@ use gossipd::record::Version;
 use gossipd::wire::endpoint_delta::{Delta, Scope};
 
 use super::observed_endpoints::{RecordKey, TableId, hash_of, record_hash};
-use crate::scenario::write_workload::{ATTACHMENTS, network_id, scope_number};
+use crate::scenario::write_workload::{ATTACHMENTS, scope_number};
 use crate::world::host::HostId;
 
 /// One table of an owner.
@@ -163,13 +163,6 @@ impl EndpointOracle {
 
     pub(in crate::world) fn is_attached(&self, owner: u32, network: u8) -> bool {
         network == ATTACHMENTS || self.networks(owner).any(|number| number == network)
-    }
-
-    /// Whether an owner has ever lost its attachment to a network.
-    pub(in crate::world) fn has_detached(&self, owner: u32, network: u8) -> bool {
-        let history =
-            self.tables.get(&(owner, ATTACHMENTS)).and_then(|table| table.history.get(network_id(network).as_bytes()));
-        history.is_some_and(|all| all.iter().any(|(_, hash)| hash.is_none()))
     }
 
     /// Whether the record ever had this content.

@@ -235,15 +235,14 @@ impl World {
                 let is_unapplied = first
                     .is_some_and(|(before, after)| *before < version.version && *after <= version.version)
                     && self.report_of(host).is_some_and(|report| report.at_us < *written_us);
-                // Programs see a table only while its owner shows as attached. An earlier detach may arrive after the acknowledgement.
+                // Programs see a table only while its owner shows as attached.
                 let is_shown = table.1 == ATTACHMENTS
                     || self
                         .oracle
                         .view(host)
                         .endpoints()
                         .get((table.0, ATTACHMENTS), network_id(table.1).as_bytes())
-                        .is_some()
-                    || self.oracle.endpoints.has_detached(table.0, table.1);
+                        .is_some();
                 let is_held = is_shown && node.endpoints().version(version.scope, version.owner) >= version.version;
                 !holds || !self.owner_has(wait.by.host, *version) || is_held && !is_unapplied
             }

@@ -74,6 +74,8 @@ struct Wait {
     asked_up_to: Option<NodeId>,
     retry: Duration,
     relayed: Option<Relayed>,
+    /// The question about its [prerequisite](Endpoints::prerequisite). A member is asked only when it has answered that one.
+    earlier: Option<u32>,
 }
 
 /// The question of another member that this node cannot confirm yet.
@@ -168,24 +170,34 @@ impl Acks {
         now: Now,
         subject: AckSubject,
     ) -> Option<u32> {
-        if self.waits.len() >= WAITS_MAX {
+        let prerequisite = match subject {
+            AckSubject::Endpoints(version) => endpoints.prerequisite(core.me.id, version),
+            AckSubject::Specs(_) => None,
+        };
+        if self.waits.len() + usize::from(prerequisite.is_some()) >= WAITS_MAX {
             return None;
         }
+        let earlier =
+            prerequisite.and_then(|version| self.wait(core, members, endpoints, now, AckSubject::Endpoints(version)));
         let nonce = core.next_nonce();
         let mut pending: BTreeSet<_> = concerned(members, endpoints, &subject).collect();
         if matches!(subject, AckSubject::Endpoints(_)) && endpoints.is_applied_reported() {
             pending.insert(core.me.id);
         }
         let retry = FIRST / 2;
-        self.waits
-            .insert(nonce, Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry, relayed: None });
+        self.waits.insert(
+            nonce,
+            Wait { subject, pending, acked: BTreeSet::new(), asked_up_to: None, retry, relayed: None, earlier },
+        );
         core.timers.set(now.mono, Alarm::Acks(nonce));
         Some(nonce)
     }
 
     /// Drops a question.
     pub(super) fn stop(&mut self, core: &mut Context, nonce: u32) {
-        self.waits.remove(&nonce);
+        if let Some(earlier) = self.waits.remove(&nonce).and_then(|wait| wait.earlier) {
+            self.stop(core, earlier);
+        }
         core.timers.stop(Alarm::Acks(nonce));
     }
 
@@ -248,12 +260,14 @@ impl Acks {
     pub(super) fn handle_timer(&mut self, parts: &mut Parts<'_>, members: &MemberList, now: Now, nonce: u32) {
         self.check_own_ack(parts, members, nonce);
         let Some(pending) = self.missing(parts.core, members, parts.endpoints, nonce) else { return };
+        let earlier = self.waits.get(&nonce).and_then(|wait| self.waits.get(&wait.earlier?));
+        let unready = earlier.map(|earlier| earlier.pending.clone()).unwrap_or_default();
         let Some(wait) = self.waits.get_mut(&nonce) else { return };
         if wait.is_over(parts.core.me.id, members, parts.endpoints) {
             return parts.core.effect(Event::Acked { nonce });
         }
         let from = wait.asked_up_to;
-        let rest = pending.iter().copied().filter(|id| from.is_none_or(|from| *id > from));
+        let rest = pending.iter().copied().filter(|id| from.is_none_or(|from| *id > from) && !unready.contains(id));
         let batch: Vec<_> = rest.take(ASKED_AT_ONCE).collect();
         wait.asked_up_to = batch.last().copied();
         let after = if batch.len() < ASKED_AT_ONCE {

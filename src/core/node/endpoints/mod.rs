@@ -102,6 +102,8 @@ pub(super) struct Endpoints {
     lag: Lag,
     received: Received,
     applied: AppliedChanges,
+    /// This process has detached from a network.
+    has_detached: bool,
 }
 
 impl Endpoints {
@@ -118,6 +120,7 @@ impl Endpoints {
             lag: Lag::default(),
             received: Received::default(),
             applied: AppliedChanges::default(),
+            has_detached: false,
         }
     }
 
@@ -144,6 +147,16 @@ impl Endpoints {
         !is_hidden
             && self.store.has_version(version.scope, version.owner, version.version)
             && self.applied.includes(version, core.revision)
+    }
+
+    /// What a member needs before its confirmation of a version counts. An earlier detach that arrives later would delete the table.
+    pub(super) fn prerequisite(&self, me: NodeId, VersionRef { scope, owner, .. }: VersionRef) -> Option<VersionRef> {
+        let version = self.store.version(Scope::Attachments, me);
+        (self.has_detached && owner == me && scope != Scope::Attachments).then_some(VersionRef {
+            scope: Scope::Attachments,
+            owner,
+            version,
+        })
     }
 
     /// The tables of all owners.
@@ -186,6 +199,7 @@ impl Endpoints {
                 Ok(self.publish_own(core, members, now, outcome))
             }
             write => {
+                self.has_detached |= matches!(write, Write::Detach(_));
                 let returning: BTreeMap<_, _> =
                     core.returns.iter().map(|(id, held)| (*id, held.down_since_ms)).collect();
                 let mark = |owner| returning.get(&owner).copied().unwrap_or(audience::down_since_ms(members, owner));
