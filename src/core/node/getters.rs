@@ -393,7 +393,9 @@ impl Node {
 
     /// Whether a manager may give a node keys, tokens or a certificate, as far as its role allows that.
     pub fn may_get_keys(&self, node: NodeId) -> bool {
-        self.spec.rolls().may_get_keys(node)
+        // A manager that has just joined has the new key before it has the roll.
+        let may_lack_roll = !self.core.is_complete && self.spec.lacks_steps();
+        !may_lack_roll && self.spec.rolls().may_get_keys(node)
     }
 
     /// The first of these entries, all made here, that is not in force. An entry counts as in force if another manager

@@ -56,6 +56,21 @@ pub struct CaChange {
 }
 
 impl Spec {
+    /// For the entries on the disk: the last process may have ended before it stored the CA under which the admissions are signed.
+    pub(super) fn add_introduced_cas(&mut self) {
+        let mut all = Vec::from_iter(self.anchors.certificates());
+        let introduced = self.store.cas().introduced.iter().map(Vec::as_slice);
+        all.extend(introduced.filter(|ca| self.anchors.certificates().all(|known| known != *ca)));
+        if let Ok(anchors) = Anchors::new(&all) {
+            self.anchors = anchors;
+        }
+    }
+
+    /// Whether this node has got the CA of a rotation with its certificate, and no step of that rotation yet.
+    pub(in crate::node) fn lacks_steps(&self) -> bool {
+        self.anchors.certificates().nth(1).is_some() && self.store.cas().introduced.is_empty()
+    }
+
     /// Trusts the CAs that spec entries name, and later CAs whose steps are still missing.
     pub(in crate::node) fn follow_cas(&mut self) {
         let cas = self.store.cas();

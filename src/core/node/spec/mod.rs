@@ -482,7 +482,11 @@ impl Spec {
             }
         }
         let (mut left, mut steps, mut void) = (STORED_AGAIN_MAX, Vec::new(), BTreeSet::new());
-        for group in [cas, roles, registers] {
+        let given = self.anchors.clone();
+        for (group, are_registers) in [(cas, false), (roles, false), (registers, true)] {
+            if are_registers {
+                self.add_introduced_cas();
+            }
             // The steps are loaded again with the roles. Without the roles, the void step of a demoted manager has replaced earlier steps.
             let mut held = std::mem::take(&mut steps);
             held.reserve(group.len());
@@ -513,6 +517,7 @@ impl Spec {
             core.effect(Effect::DeleteSpec { slot: slot_hash(slot), deleted_at: None, proof: None });
         }
         self.store.load_collected(collected);
+        self.anchors = given;
         self.follow_cas();
         self.load_proofs(core, proofs);
         self.store.in_force().filter_map(|entry| node_of(entry.subject)).collect()
