@@ -184,7 +184,10 @@ impl World {
         let has_announced = window_us(row) > 0 || self.shuts_down(subject);
         if view.is_isolated
             || !view.is_joined
-            || has_announced && (failure == Failure::Killed || row.status != Status::Ready)
+            || has_announced
+                && (failure == Failure::Killed
+                    || self.host(subject).is_up() && !self.is_running(subject)
+                    || row.status != Status::Ready)
         {
             return None;
         }
