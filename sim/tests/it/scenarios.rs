@@ -365,7 +365,7 @@ fn node_that_left_and_returns_is_never_listed_as_down() {
 #[test]
 #[ignore = "long"]
 fn mass_leave_causes_no_suspicion() {
-    for seed in 1..=8 {
+    for seed in 1..=40 {
         let (mut world, hosts) = cluster(Setup::new(seed), 16);
         let at_us = world.now_us();
         hosts[8..].iter().for_each(|host| world.leave(*host));

@@ -29,7 +29,7 @@ use crate::wire::rpc::Liveness;
 const SUSPICION_ROUNDS: u32 = 4;
 /// Members that learn at once that this node suspects a member, or has declared it down, at most. The others learn it by
 /// gossip.
-const TOLD_AT_ONCE_MAX: usize = 32;
+pub(super) const TOLD_AT_ONCE_MAX: usize = 32;
 
 /// The member that raised a suspicion decides about it. If that member goes down meanwhile, another one has to.
 pub(super) fn watch_suspicion(core: &mut Context, members: &MemberList, now: Now, identity: Identity) {

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::Members;
+use super::gossip::TOLD_AT_ONCE_MAX;
 use super::known_members::is_known_only;
 use super::meta_exchange::ask_for_metas;
 use crate::node::cause::Cause;
@@ -45,6 +46,12 @@ impl Members {
         core.phase = Phase::Leaving;
         parts.detector.clear();
         self.update_own_meta(core, now, change);
+        if self.meta.left {
+            // If many members leave at once, gossip and the requests to probers may reach only those that are gone.
+            for to in suspects::choose(core, &self.list, TOLD_AT_ONCE_MAX) {
+                self.send_metas(core, now, to, &[core.me.id]);
+            }
+        }
         let targets = suspects::choose(core, &self.list, core.config.fanout.max(1));
         if targets.is_empty() {
             return self.leave_ended(core, true);
