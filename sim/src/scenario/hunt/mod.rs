@@ -81,7 +81,7 @@ pub(super) fn draw(mut plan: Plan) -> Plan {
     let name = if is_full { "hunt" } else { "short hunt" };
     let mut draft = Draft::new(RngStreams::new(number).named(Purpose::RandomFaults, name), plan);
     let span_us = if is_full { draft.draw_run(size) } else { draft.draw_short_run() };
-    draft.draw_health(span_us);
+    draft.draw_health();
 
     let Draft { plan, hunt, .. } = draft;
     // No host has to agree at the end: `world::promises` knows which hosts can.

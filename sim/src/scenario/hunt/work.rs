@@ -282,15 +282,17 @@ impl Draft {
         self.plan.services.get_or_insert_default().outages.push(Outage { host, kind, at_us, until_us });
     }
 
-    /// Lets some hosts watch the port of their checked service, and gives some a new check.
-    pub(super) fn draw_health(&mut self, span_us: u64) {
+    /// Lets some hosts watch the port of their checked service, and gives some a new check. That is a write, so the last calm has none.
+    pub(super) fn draw_health(&mut self) {
         let Some(mut services) = self.plan.services.take() else { return };
+        let ends_us = self.plan.faults.iter().map(|fault| fault.until_us.unwrap_or(fault.at_us));
+        let calm_us = ends_us.fold(SECOND_US, u64::max);
         for host in 0..self.nodes {
             if self.chance(30) {
                 services.watched.push(host);
             }
             for _ in 0..self.one_of(&[0, 0, 1, 3]) {
-                services.new_checks.push(NewCheck { host, at_us: self.within(0..span_us) });
+                services.new_checks.push(NewCheck { host, at_us: self.within(0..calm_us) });
             }
         }
         self.plan.services = Some(services);
