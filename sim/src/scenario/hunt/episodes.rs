@@ -59,7 +59,7 @@ enum Episode {
 }
 
 /// Kinds with more ways to go wrong are in it more often.
-const EPISODES: [Episode; 24] = [
+const EPISODES: [Episode; 25] = [
     Episode::Storm,
     Episode::Transition,
     Episode::Transition,
@@ -75,6 +75,7 @@ const EPISODES: [Episode; 24] = [
     Episode::Turnover,
     Episode::Flapping,
     Episode::Outage,
+    Episode::OldDisk,
     Episode::OldDisk,
     Episode::OldDisk,
     Episode::Founders,
@@ -468,7 +469,7 @@ impl Draft {
         for _ in 0..self.below(6) {
             self.work(&(saved_us..back_us));
         }
-        match self.below(4) {
+        match self.below(5) {
             0 if host != manager => {
                 self.hunt.constants.retention_s = Some(10);
                 self.add(KILL, vec![host], saved_us..back_us);
