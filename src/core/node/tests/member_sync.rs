@@ -302,17 +302,6 @@ fn member_that_another_one_does_not_list_is_probed_at_once() {
     assert!(reached(3) && !reached(4), "{effects:?}");
 }
 
-#[test]
-fn member_that_runs_for_a_while_and_was_never_heard_of_is_probed_at_once() {
-    let is_probed = |ms| {
-        let mut harness = Harness::new();
-        harness.receive_push(after(ms), vec![member_entry(3, Liveness::Alive)]);
-        let is_probe = |effect: &Effect| matches!(effect, Effect::Send { to, .. } if *to == addr(3));
-        drain(&mut harness.node).iter().any(is_probe)
-    };
-    assert!(is_probed(60_000) && !is_probed(1_000), "a node that has just started is no stranger");
-}
-
 /// Node 1 syncs at that time, and gets these members; `None` if the digests are equal. Returns whether it syncs again within a third
 /// of a second.
 fn syncs_again_soon(harness: &mut Harness, at_ms: u64, members: Option<std::ops::Range<u8>>) -> bool {

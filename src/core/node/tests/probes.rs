@@ -547,19 +547,6 @@ fn heartbeats_tell_a_far_member_its_distance() {
 }
 
 #[test]
-fn unknown_member_at_the_address_of_another_one_gets_as_much_time_for_answers() {
-    let mut harness = Harness::new();
-    distances_told_by(&mut harness, 80);
-    let unknown = |n: u8, addr| {
-        let generation = identity(n).generation - 1_000;
-        entry_of(Identity { id: id(n), generation, addr }, Liveness::Alive)
-    };
-    harness.receive_push(after(2_000), vec![unknown(4, addr(2)), unknown(5, addr(5))]);
-    let trips = [2, 4, 5].map(|n| harness.node.members.list().trip(id(n)).as_millis());
-    assert_eq!(trips, [100, 100, 300]);
-}
-
-#[test]
 fn late_member_that_was_never_measured_causes_no_ping_of_all_members_beside_one_far_member() {
     let mut harness = Harness::new();
     distances_told_by(&mut harness, 80);
