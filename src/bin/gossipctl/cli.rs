@@ -263,6 +263,7 @@ mod tests {
     fn commands_in_the_manual_are_valid() {
         let pages = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/docs")).unwrap();
         let text: String = pages.filter_map(|page| std::fs::read_to_string(page.unwrap().path()).ok()).collect();
+        let text = text.replace("\\\n", "");
         let lines = text.lines().filter_map(|line| line.split_once(":~# gossipctl ")).map(|(_, line)| line);
         let mut commands = 0;
         // The services agent has the command `service`.
