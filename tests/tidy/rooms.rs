@@ -81,7 +81,7 @@ fn model_and_planner_have_no_input_output_or_clock() {
 
 /// Where JSON is parsed or written: the files of the model that read a stored text, the engine, the readers of `ip -j` and `nft -j`, the
 /// writes of specs, and the Docker API.
-const EDGES: [&str; 25] = [
+const EDGES: [&str; 24] = [
     "model/attached.rs",
     "model/document.rs",
     "model/equality.rs",
@@ -103,7 +103,6 @@ const EDGES: [&str; 25] = [
     "mesh/narrow_rules.rs",
     "mesh/other_firewalls.rs",
     "mesh/return_path.rs",
-    "mesh/veths.rs",
     "writes/",
     "status/docker_json.rs",
     "docker_api/",
