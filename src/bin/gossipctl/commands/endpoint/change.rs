@@ -8,13 +8,14 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCandidates;
 use gossipd_core::reserved::Note;
 
+use super::retire;
 use crate::api::{Endpoint, EndpointFilter, EndpointsRequest};
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::complete;
 use crate::names::unconfirmed;
 use crate::options::{WaitArgs, reject_duration_as_name};
 use crate::output::{Exit, Failure, Outcome};
-use crate::record::network::{EndpointId, HOST_NETWORK};
+use crate::record::network::{EndpointId, EndpointState, HOST_NETWORK};
 
 /// The arguments that name endpoints.
 #[derive(Debug, Args)]
@@ -100,21 +101,29 @@ fn is_about(note: &Note, endpoint: &Endpoint) -> bool {
     (note.network, note.id) == (endpoint.network, endpoint.id)
 }
 
+/// This node's endpoints, or none if it has no note. Only notes need them, and a node can have thousands.
+async fn own_if_noted(client: &Client) -> Result<Vec<Endpoint>, ClientError> {
+    let all = EndpointFilter { node: Some("self".to_owned()), bookkeeping: true, ..EndpointFilter::default() };
+    let disabled = EndpointFilter { state: Some(EndpointState::Disabled.to_string()), ..all.clone() };
+    let carriers = client.endpoints(&disabled).await?.endpoints;
+    let has_note = carriers.iter().any(|carrier| Note::of(&carrier.labels).is_some());
+    Ok(if has_note { client.endpoints(&all).await?.endpoints } else { Vec::new() })
+}
+
 /// Runs `endpoint rm`.
 pub(super) async fn remove(socket: &Path, args: RmArgs) -> Result<Outcome, Failure> {
     let RmArgs { selection, waiting: WaitArgs { wait } } = args;
     reject_duration_as_name(&selection.endpoints, wait)?;
     let client = Client::connect(socket).await?;
     let mut selection = Selection::from(selection);
-    let filter = EndpointFilter { node: Some("self".to_owned()), bookkeeping: true, ..EndpointFilter::default() };
-    let own = client.endpoints(&filter).await?.endpoints;
+    let own = own_if_noted(&client).await?;
     let missing = selection.take_missing(&own);
     let removed = selection.resolve(&client, &own).await?;
-    if !super::retire::has_unit_failed() {
-        super::retire::disable(&client, &removed).await;
-    }
 
     let mut change = Change { client: &client, wait, outcome: Outcome::default() };
+    if !retire::has_unit_failed() {
+        change.retire(&selection).await;
+    }
     change.selection(&selection).await?;
     let mut outcome = change.outcome;
 
@@ -149,6 +158,16 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
+    async fn retire(&self, selection: &Selection) {
+        let mut named = Vec::from_iter(selection.references.iter().map(|it| (it.clone(), selection.network.clone())));
+        for service in &selection.services {
+            let endpoints = self.endpoints_of(service, selection.network.as_deref()).await.unwrap_or_default();
+            let endpoints = endpoints.iter().filter(|endpoint| retire::could_be_gone(endpoint));
+            named.extend(endpoints.map(|it| (it.id.to_string(), Some(it.network.to_string()))));
+        }
+        retire::disable(self.client, &named).await;
+    }
+
     async fn selection(&mut self, selection: &Selection) -> Result<(), Failure> {
         let network = selection.network.as_deref();
         for service in &selection.services {

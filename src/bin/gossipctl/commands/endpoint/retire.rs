@@ -9,7 +9,6 @@ use gossipd_core::reserved::is_monitored;
 
 use crate::api::Endpoint;
 use crate::client::{Client, EndpointAction};
-use crate::record::network::EndpointState;
 
 /// How long a removal waits until all nodes have seen the endpoint disabled.
 pub(super) const DISABLE_DEADLINE: Duration = Duration::from_secs(2);
@@ -22,17 +21,16 @@ pub(super) fn has_unit_failed() -> bool {
     result != "success" && !was_asked_to_stop
 }
 
-fn could_be_gone(endpoint: &Endpoint) -> bool {
-    endpoint.service.is_some() && is_monitored(&endpoint.labels) && endpoint.state != EndpointState::Disabled
+pub(super) fn could_be_gone(endpoint: &Endpoint) -> bool {
+    endpoint.service.is_some() && is_monitored(&endpoint.labels)
 }
 
-/// Disables these endpoints of this node. It ignores errors: the removal reports them.
-pub(super) async fn disable(client: &Client, endpoints: &[&Endpoint]) {
+/// Disables endpoints of this node, each given by a reference and perhaps a network. It ignores errors: the removal reports them.
+pub(super) async fn disable(client: &Client, named: &[(String, Option<String>)]) {
     let mut changed = BTreeSet::new();
-    for endpoint in endpoints.iter().filter(|endpoint| could_be_gone(endpoint)) {
-        let (id, network) = (endpoint.id.to_string(), endpoint.network.to_string());
-        if client.change_endpoint(&id, Some(&network), EndpointAction::Disable, None).await.is_ok() {
-            changed.insert(endpoint.network);
+    for (reference, network) in named {
+        if let Ok(answer) = client.change_endpoint(reference, network.as_deref(), EndpointAction::Disable, None).await {
+            changed.extend(answer.endpoints.iter().filter(|it| could_be_gone(it)).map(|endpoint| endpoint.network));
         }
     }
     for network in changed {
