@@ -230,3 +230,13 @@ fn two_hundred_new_nodes_know_each_other_within_half_a_second_of_the_last_start(
     let took_ms = mean(&runs("patient", cluster, "", 8), |outcome| outcome.figures["formed_us"]) / MS;
     assert!(took_ms <= 450, "{took_ms} ms");
 }
+
+/// A node searches far members as soon as a second one is silent. If it waits for its first suspicion, the mean is 408 ms.
+#[test]
+#[ignore = "long"]
+fn requests_of_the_example_leave_the_lost_region_within_390_ms_on_average() {
+    let scenario = Scenario::of_user("mine.toml", include_str!("../../scenarios/example.toml")).unwrap();
+    let outcomes: Vec<_> = (1..=12).into_par_iter().map(|seed| run_plan(&scenario.plan("", seed).unwrap())).collect();
+    let took_ms = mean(&outcomes, |outcome| outcome.figures["requests_disturbed_us"]) / MS;
+    assert!((1..=390).contains(&took_ms), "{took_ms} ms");
+}

@@ -100,6 +100,7 @@ impl Detector {
     /// Adds a probe, and sends its first ping.
     fn open_probe(&mut self, core: &mut Context, members: &MemberList, now: Now, target: Identity, trigger: Trigger) {
         core.stats.probe_timeouts += 1;
+        self.search_if_second(core, members, now, target.id);
         self.probes.insert(target.id, Probe::new(core, now, target, Standing::Ready));
 
         // A lost heartbeat would have told when the next heartbeat comes. So it is repeated, and serves as the ping.
@@ -107,6 +108,20 @@ impl Detector {
             trigger == Trigger::LateHeartbeatAck && self.announce(core, members, now, target.id).is_some();
         if !is_repeated {
             ping(core, members, target);
+        }
+    }
+
+    /// Two far members that are silent together may be the first members of a region. The earlier member has missed two pings.
+    fn search_if_second(&mut self, core: &mut Context, members: &MemberList, now: Now, target: NodeId) {
+        // Members that were not measured do not count: the late answers to each search would start the next search.
+        let is_measured_far = |id| members.measured_rtt(id).is_some() && members.is_far(id);
+        if !is_measured_far(target) || is_suspect(members, target) {
+            return;
+        }
+
+        let is_overdue = |other: &Probe| now.mono >= other.started + members.trip(other.target.id);
+        if self.probes.values().any(|other| is_measured_far(other.target.id) && is_overdue(other)) {
+            self.search_far_members(core, members, now);
         }
     }
 
