@@ -261,7 +261,13 @@ fn released_version_reads_the_file_of_outages_after_a_reboot_and_sees_clean_ends
     nodes[1].ctl(&["endpoint", "rm", "web"]).ok();
     wait_for_services(&nodes[0], "late gone, api gone");
 
+    // In an upgrade, the new gossipctl meets the released daemon.
+    add(&nodes[0], "own", &[]);
+    wait_for_services(&nodes[0], "own Ready, late gone, api gone");
     nodes[0].set_programs(present_programs());
+    nodes[0].ctl(&["endpoint", "rm", "own"]).ok();
+    wait_for_services(&nodes[0], "late gone, api gone");
+
     nodes[0].terminate_and_restart();
     wait_for("the service that is gone", || {
         report(&nodes[0]).gone.iter().any(|gone| gone.name == "api").then_some(()).ok_or_else(String::new)

@@ -9,7 +9,7 @@ use clap_complete::engine::ArgValueCandidates;
 use gossipd_core::reserved::Note;
 
 use super::retire;
-use crate::api::{Endpoint, EndpointFilter, EndpointsRequest};
+use crate::api::{Endpoint, EndpointFilter, EndpointsRequest, ProblemKind};
 use crate::client::{Client, ClientError, EndpointAction};
 use crate::complete;
 use crate::names::unconfirmed;
@@ -105,7 +105,11 @@ fn is_about(note: &Note, endpoint: &Endpoint) -> bool {
 async fn own_if_noted(client: &Client) -> Result<Vec<Endpoint>, ClientError> {
     let all = EndpointFilter { node: Some("self".to_owned()), bookkeeping: true, ..EndpointFilter::default() };
     let disabled = EndpointFilter { state: Some(EndpointState::Disabled.to_string()), ..all.clone() };
-    let carriers = client.endpoints(&disabled).await?.endpoints;
+    let carriers = match client.endpoints(&disabled).await {
+        // During an upgrade, a unit may stop while the previous daemon still runs. That one knows no notes.
+        Err(ClientError::Problem(problem)) if problem.known_kind() == Some(ProblemKind::BadRequest) => Vec::new(),
+        listed => listed?.endpoints,
+    };
     let has_note = carriers.iter().any(|carrier| Note::of(&carrier.labels).is_some());
     Ok(if has_note { client.endpoints(&all).await?.endpoints } else { Vec::new() })
 }
