@@ -79,8 +79,9 @@ fn example_scheduler_has_its_replicas_after_a_partition() {
 
 #[test]
 #[ignore = "needs root and tools"]
-fn example_network_agent_passes_its_check() {
-    let Some((result, text)) = example("network.toml") else { return };
+fn example_network_agent_passes_its_check_also_after_a_slow_start() {
+    let (quick, slow) = ("REPORT_S = 20", "REPORT_S = 20\ntime.sleep(5)");
+    let Some((result, text)) = changed_example("network.toml", quick, slow) else { return };
     assert!(result["verdict"] != "failed" && !text.contains("PUT /v1/self/applied"), "{text}");
 }
 
