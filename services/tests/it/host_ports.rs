@@ -29,9 +29,8 @@ fn task_of_the_released_version_keeps_its_container_and_its_port_and_another_ser
             let members = format!("curl -s --unix-socket {} http://gossipd/v1/members", machines[1].host.socket());
             wait_for("all agents", || {
                 let listed = machines[1].sh(&members);
-                let agents = listed.matches(r#""services_agent":12"#).count();
-                let present = listed.matches(concat!(r#""version":""#, env!("CARGO_PKG_VERSION"))).count();
-                if (agents, present) == (3, if step == 1 { 0 } else { 3 }) { Ok(()) } else { Err(listed) }
+                let count = listed.matches(&format!(r#""services_agent":{}"#, if step == 1 { 11 } else { 12 })).count();
+                if count == 3 { Ok(()) } else { Err(listed) }
             });
             wait_for_replicas(&machines[0].swarm, "old", "1/1");
             assert_eq!(machines[1].containers("old"), container, "step {step}");
