@@ -125,7 +125,8 @@ fn leave_is_seen_by_all_nodes_without_suspicion() {
         let at_us = world.now_us();
         world.leave(hosts[5]);
         world.run_until(at_us + SECOND, |world| all_list(world, hosts[5], Status::Left)).expect("all list it as left");
-        assert!(!world.is_running(hosts[5]));
+        // The news takes one trip, and the acknowledgement for which the node waits takes more.
+        world.run_until(world.now_us() + SECOND / 100, |world| !world.is_running(hosts[5])).expect("it ends");
         world.run_for(30 * SECOND);
         assert!(all_list(&world, hosts[5], Status::Left), "and it stays so");
         let failures = |change: &StatusChange| matches!(change.new, Some(Status::Suspect | Status::Down));
