@@ -69,7 +69,7 @@ fn rules_follow_tasks_and_machines_while_all_other_programs_hang() {
         busy.namespace.sh("ip link add other0 type veth; nft add table ip other").unwrap();
         busy.ctl("endpoint disable --detach --force task1");
         wait_for_targets(2);
-        for program in ["bridge", "iptables-save", "nft"] {
+        for program in ["ip", "iptables-save", "nft"] {
             wait_until_held(dir, program);
         }
 
