@@ -43,7 +43,7 @@ fn wait_for_peers(host: &Host) {
 
 /// A member's plain packet in the name of a container does not reach a container of the encrypted network.
 fn assert_plain_packets_are_refused(cluster: &Cluster, engine: &Engine<'_>) {
-    let id = engine.run("ps -q --filter name=db");
+    let id = engine.run("ps -q --filter name=^db");
     let pid = engine.run(&format!("inspect --format '{{{{.State.Pid}}}}' {id}"));
     let address = engine.run(&format!("inspect --format '{{{{.NetworkSettings.Networks.gossipd.IPAddress}}}}' {id}"));
     let target = format!("{address}:80").parse().unwrap();
